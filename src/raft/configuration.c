@@ -73,7 +73,7 @@ void raft_configuration_copy(struct raft_configuration *to, const struct raft_co
         to->outgoing[to->outgoing_count] = from->outgoing[to->outgoing_count];
 }
 
-/* ---- questions ---- */
+/* ---- queries ---- */
 
 const struct raft_server *raft_configuration_find(const struct raft_configuration *configuration,
                                                   const struct raft_id *id)
@@ -126,7 +126,7 @@ static void insert(raft_index *values, size_t count, raft_index value)
     values[count] = value;
 }
 
-/* More than half have reached this value. */
+/* Returns the largest value that more than half have reached. */
 static raft_index majority(const raft_index *values, size_t count)
 {
     return values[count / 2];
@@ -359,7 +359,7 @@ static size_t lost_votes(const struct raft_configuration *from, const struct raf
     return count;
 }
 
-/* The servers of `like`, without outgoing voters. */
+/* Makes `next` a copy of `like` without outgoing voters. */
 static void begin_next(struct raft_configuration *next, const struct raft_configuration *like, raft_index previous)
 {
     raft_configuration_copy(next, like);

@@ -70,7 +70,7 @@ static bool key_is(struct slice key, const char *name)
     return slice_equal(key, slice_text(name));
 }
 
-/* A copy that the caller owns. Null: not a string, or it contains a zero byte. */
+/* Returns a copy that the caller owns. Null: the value is not a string, or it contains a zero byte. */
 static char *read_text(struct mp_reader *reader)
 {
     struct slice text;
@@ -232,7 +232,7 @@ static enum error_code read_configuration(struct mp_reader *reader, struct raft_
     return ERROR_OK;
 }
 
-/* Checked first, so that another format level is not reported as damage. */
+/* The version is checked first, so that another format level is not reported as damage. */
 static enum error_code check_version(struct slice bytes, struct error *error)
 {
     struct slice value;

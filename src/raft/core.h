@@ -1,6 +1,4 @@
-/*
- * What the files of the core share: the state of a server, and the functions they call each other by. Private to raft/.
- */
+/* The state of a server, and the functions that the files of the core call in each other. Private to raft/. */
 #ifndef MOONCLAVE_RAFT_CORE_H
 #define MOONCLAVE_RAFT_CORE_H
 
@@ -13,7 +11,7 @@
 /* A waiting read: this server's, with the owner's context, or another server's, with its request's identity. */
 struct raft_context {
     uint64_t number;
-    struct raft_id from; /* "" : the owner's */
+    struct raft_id from; /* empty for the owner's reads */
 };
 struct raft_contexts {
     struct raft_context *contexts;
@@ -23,33 +21,33 @@ struct raft_contexts {
 /* Reads at a leader (reads.c). A read is confirmed by any round that began after it. */
 #define RAFT_ROUNDS_KEPT 32
 struct raft_reads {
-    uint64_t round;                      /* the newest: ascends for the life of the process, never reused */
-    uint64_t began_us[RAFT_ROUNDS_KEPT]; /* of the newest rounds, by number modulo */
-    uint64_t asked_round;
-    raft_index index;             /* the reads of that round are answered from this index */
-    struct raft_contexts asked;   /* in that round */
-    struct raft_contexts waiting; /* for the next one */
+    uint64_t round;                      /* the newest round; numbers ascend while the process runs */
+    uint64_t began_us[RAFT_ROUNDS_KEPT]; /* when the newest rounds began, by their number modulo the size */
+    uint64_t asked_round;                /* the round that confirms `asked` */
+    raft_index index;                    /* the reads of that round are answered from this index */
+    struct raft_contexts asked;          /* the reads that wait for asked_round */
+    struct raft_contexts waiting;        /* the reads that wait for the next round */
 };
 
-/* Reads at a follower: what it asks its leader, one request at a time. */
+/* Reads at a follower, which asks its leader for an index. One request is outstanding at a time. */
 struct raft_asking {
     uint64_t identity;                       /* of the newest request; 0: none is out */
     uint64_t since_us;                       /* the oldest read has waited since then */
-    uint64_t again_us;                       /* asks again then, as another request */
-    struct raft_contexts asked;              /* by that request */
-    struct raft_contexts waiting;            /* for the next one */
+    uint64_t again_us;                       /* when a new request replaces an unanswered one */
+    struct raft_contexts asked;              /* the reads that the outstanding request serves */
+    struct raft_contexts waiting;            /* the reads that wait for the next request */
     bool asked_for_round, waiting_for_round; /* some of them need a round, not a lease */
 };
 
 /* A transfer of leadership that is under way. */
 struct raft_transfer {
-    struct raft_id target; /* "" : none */
-    uint64_t resend_us;    /* from then on it is sent TIMEOUT_NOW again, if it has the whole log */
+    struct raft_id target; /* empty if no transfer is under way */
+    uint64_t resend_us;    /* when TIMEOUT_NOW is sent again, if the target has the whole log */
     uint64_t deadline_us;
 };
 #define RAFT_OFFER_TIMEOUTS 4 /* election timeouts to lead before leadership is offered */
 
-/* A server has reason to believe that nobody leads, and does not wait for its election timeout (election.c). */
+/* An early election: the server believes that nobody leads, and does not wait for its timeout (election.c). */
 struct raft_early_election {
     bool just_started;    /* it has met neither a leader nor a candidate since its start */
     uint64_t campaign_us; /* its turn to ask for pre-votes */
@@ -60,17 +58,17 @@ struct raft_early_election {
 struct raft_following {
     raft_index verified;   /* the leader's log and this one agree up to here */
     bool ack_due;          /* some entries are not durable yet: the answer waits for PERSISTED */
-    raft_index prev_index; /* of the newest append: echoed */
-    uint64_t round;        /* the newest heard: echoed */
+    raft_index prev_index; /* of the newest append; answers echo it */
+    uint64_t round;        /* the newest heartbeat round heard; answers echo it */
 };
 
 /* The snapshots that can be read: the newest, and older ones that are being sent (snapshot.c). */
 struct raft_snapshots {
     struct raft_snapshot_meta *metas; /* ascending, the newest last; their configurations are owned */
     size_t count;
-    uint64_t token;       /* last given out with CHUNK_READ, CHUNK_WRITE, SNAPSHOT_INSTALL */
-    uint64_t attempt;     /* last given out to a transfer */
-    raft_index keep_from; /* the owner's wish; 0: none */
+    uint64_t token;       /* of the last CHUNK_READ, CHUNK_WRITE or SNAPSHOT_INSTALL */
+    uint64_t attempt;     /* the number of the last attempt to send a snapshot */
+    raft_index keep_from; /* the owner allows the log before this index to go; 0: no limit given */
 };
 
 /* A snapshot being received from the leader of a term (install.c). */
@@ -80,10 +78,10 @@ struct raft_incoming {
     raft_term leader_term;
     uint64_t attempt;     /* the newest of the leader's */
     uint64_t offer_token; /* of the CHUNK_WRITE that asked how much has been written */
-    bool asking;          /* ... and has not been answered */
-    uint64_t given;       /* bytes given out to be written */
+    bool asking;          /* that CHUNK_WRITE has not been answered */
+    uint64_t given;       /* bytes handed to the disk */
     bool complete;        /* all are written: from now on the log must not change */
-    uint64_t token;       /* of the SNAPSHOT_INSTALL given out; 0: not yet */
+    uint64_t token;       /* of the SNAPSHOT_INSTALL; 0: not emitted yet */
 };
 
 /* What the effects point into: valid until the next step. */
@@ -95,12 +93,12 @@ struct raft_arena {
     struct raft_entry chunk; /* a payload that a message or CHUNK_WRITE points to, with a reference */
 };
 
-/* What the owner was told last. */
+/* What the last effects reported to the owner. */
 struct raft_emitted {
     bool role_emitted;
     struct raft_role_state part;
     uint64_t configuration_changes;
-    raft_index applied;   /* APPLY given out up to here */
+    raft_index applied;   /* APPLY was emitted up to here */
     uint64_t deadline_us; /* 0: none, or it has come */
     raft_index snapshot_from;
 };
@@ -108,7 +106,7 @@ struct raft_emitted {
 /* "State" in Figure 2, with the paper's names in the comments. */
 struct raft {
     struct raft_id id;
-    uint64_t incarnation; /* 0: not told */
+    uint64_t incarnation; /* 0: unknown, and not checked */
     struct raft_settings settings;
     struct random random;
     bool started;
@@ -119,12 +117,12 @@ struct raft {
     struct raft_hard_state hard_state; /* currentTerm, votedFor */
     struct raft_log log;               /* log[] */
     struct raft_gate gate;
-    struct raft_position dropped; /* see raft_durable; the disk keeps it by itself */
+    struct raft_position dropped; /* see raft_durable; the store keeps it durable */
 
     /* volatile on all servers */
     raft_index commit_index;        /* commitIndex */
     raft_index applied_index;       /* lastApplied */
-    raft_index stored_commit_index; /* committed as well: known before the last start */
+    raft_index stored_commit_index; /* the commit index that the disk remembered at the start */
     enum raft_role role;            /* assigned in election.c only */
     struct raft_id leader;          /* of this term; "" while unknown */
     struct raft_following following;
@@ -134,11 +132,11 @@ struct raft {
     struct raft_asking asking;
     struct raft_early_election early;
     bool own_vote;                /* its own vote counts: it is durable, or need not be */
-    bool by_transfer;             /* candidate: the leader told it to, so voters accept its requests at once */
+    bool by_transfer;             /* the candidate got TIMEOUT_NOW, so voters accept it at once */
     uint64_t silent_until_us;     /* a promise made before a restart may bind it until then */
     uint64_t heard_us;            /* the leader's last message: meaningful while `leader` is another server */
     uint64_t waiting_since_us;    /* the election timeout runs from here */
-    uint64_t election_timeout_us; /* as drawn */
+    uint64_t election_timeout_us; /* drawn at random for each wait */
     uint64_t ask_again_us;        /* (pre-)candidate: repeats its requests then */
 
     /* volatile on leaders; nextIndex[] and matchIndex[] are in peers */
@@ -147,13 +145,13 @@ struct raft {
     uint64_t heartbeat_due_us;
     uint64_t quorum_check_us; /* the quorum cannot be out of reach before then */
     uint64_t commit_push_us;  /* idle followers are told of a new commit then; 0: nothing to tell */
-    raft_index settled_index; /* committed and durable here, as far as counted below */
-    size_t uncommitted_bytes; /* in memory after settled_index */
+    raft_index settled_index; /* entries up to here are committed and durable here */
+    size_t uncommitted_bytes; /* of the entries in memory after settled_index */
     struct raft_reads reads;
     struct raft_transfer transfer;
     bool lease_forgone;         /* a server was told to campaign in this term */
     uint64_t offer_transfer_us; /* leadership is offered to a voter of higher priority after this */
-    uint64_t log_read_token;    /* last given out */
+    uint64_t log_read_token;    /* of the last READ_LOG */
 
     struct raft_arena arena;
     struct raft_emitted emitted;
@@ -163,38 +161,40 @@ struct raft {
 typedef enum error_code raft_event_handler(struct raft *raft, const struct raft_event *event);
 typedef enum error_code raft_message_handler(struct raft *raft, const struct raft_message *message);
 
+/* All functions that return a deadline return 0 if there is none. */
+
 /* ---- raft.c: effects ---- */
-struct raft_effect *raft_emit(struct raft *raft, enum raft_effect_type type); /* to be filled before the next one */
+struct raft_effect *raft_emit(struct raft *raft, enum raft_effect_type type); /* fill it before emitting another */
 void raft_send(struct raft *raft, const struct raft_message *message);
 struct raft_message raft_message_to(const struct raft *raft, enum raft_message_type type, const struct raft_id *to);
-/* Copies of entries, or of a chunk's bytes, with references, for this step's messages. Each once in a step. */
+/* These two keep entries or a chunk alive for this step's messages. Each may be called once in a step. */
 const struct raft_entry *raft_arena_entries(struct raft_arena *arena, const struct raft_entry *entries, size_t count);
 struct raft_payload raft_arena_chunk(struct raft_arena *arena, const struct raft_payload *bytes);
 
 /* ---- election.c ---- */
 raft_event_handler raft_gone, raft_reached;
 raft_message_handler raft_receive_request_vote, raft_receive_vote;
-/* `leader` null: unknown. The term is this server's or a higher one. */
+/* `term` is this server's or a higher one. `leader` is null if it is unknown. */
 void raft_become_follower(struct raft *raft, raft_term term, const struct raft_id *leader);
-bool raft_may_campaign(const struct raft *raft); /* a voter whose disk takes writes */
+bool raft_may_campaign(const struct raft *raft); /* true for a voter whose disk takes writes */
 void raft_campaign(struct raft *raft);
-void raft_campaign_at_once(struct raft *raft); /* told to by the leader: no pre-vote */
+void raft_campaign_at_once(struct raft *raft); /* after TIMEOUT_NOW, without a pre-vote */
 void raft_count_votes(struct raft *raft);
-void raft_restart_election_timeout(struct raft *raft); /* from now, drawn afresh */
+void raft_restart_election_timeout(struct raft *raft);
 void raft_election_timer(struct raft *raft);
-uint64_t raft_election_deadline(const struct raft *raft);                    /* 0: none, as for the others */
-void raft_dropped_remember(struct raft *raft, struct raft_position dropped); /* at START */
-void raft_dropped_forget(struct raft *raft);           /* after a step, if the log has reached that position again */
-void raft_lease_remember(struct raft *raft);           /* at START: for how long a promise may bind it */
-void raft_lease_promise(struct raft *raft);            /* on hearing its leader: durable before it answers */
-uint64_t raft_lease_promised(const struct raft *raft); /* for how long a promise given now binds it; 0: none is given */
+uint64_t raft_election_deadline(const struct raft *raft);
+void raft_dropped_remember(struct raft *raft, struct raft_position dropped); /* called at START */
+void raft_dropped_forget(struct raft *raft);                                 /* called after each step */
+void raft_lease_remember(struct raft *raft);                                 /* called at START */
+void raft_lease_promise(struct raft *raft);                                  /* called on hearing the leader */
+uint64_t raft_lease_promised(const struct raft *raft); /* the duration of a promise in microseconds; 0: no leases */
 
 /* ---- follower.c ---- */
 raft_message_handler raft_receive_append;
-raft_message_handler raft_hear_leader;                 /* any message from the leader of this term, or of a later one */
-void raft_ack_durable(struct raft *raft);              /* after PERSISTED */
-raft_index raft_known_commit(const struct raft *raft); /* everything in the log up to here is committed */
-/* CORRUPT: the leader has an entry of `term` where a committed one is here. The node stops. */
+raft_message_handler raft_hear_leader;                 /* for any message from the leader of this or a later term */
+void raft_ack_durable(struct raft *raft);              /* called after PERSISTED */
+raft_index raft_known_commit(const struct raft *raft); /* the log is committed up to this index */
+/* Returns CORRUPT, which stops the node: the leader has an entry of `term` where this log has a committed one. */
 enum error_code raft_contradicted(const struct raft *raft, raft_index index, raft_term term);
 
 /* ---- leader.c ---- */
@@ -202,10 +202,10 @@ raft_event_handler raft_propose, raft_log_was_read, raft_unreachable;
 raft_message_handler raft_receive_append_result;
 void raft_begin_leadership(struct raft *raft);
 void raft_end_leadership(struct raft *raft);
-void raft_append_own(struct raft *raft, struct raft_entry *entry); /* assigned fields are written back */
+void raft_append_own(struct raft *raft, struct raft_entry *entry); /* assigns the entry's term, index and chain */
 void raft_replicate(struct raft *raft);                            /* sends what every peer may be sent */
-void raft_heartbeat_all(struct raft *raft);                        /* a heartbeat to everyone at the end of this step */
-void raft_matched(struct raft *raft, struct raft_peer *peer, raft_index match); /* durable there */
+void raft_heartbeat_all(struct raft *raft);                        /* the heartbeats leave at the end of this step */
+void raft_matched(struct raft *raft, struct raft_peer *peer, raft_index match); /* `match` is durable at the peer */
 void raft_advance_commit(struct raft *raft);
 raft_index raft_durable_at(void *context, const struct raft_id *id); /* up to where a server has the leader's log */
 void raft_leader_timer(struct raft *raft);
@@ -216,56 +216,56 @@ raft_event_handler raft_read;
 raft_message_handler raft_receive_read_index, raft_receive_read_index_result;
 void raft_advance_reads(struct raft *raft);
 void raft_fail_reads(struct raft *raft);
-void raft_begin_round(struct raft *raft); /* appends carry a new number from now on */
+void raft_begin_round(struct raft *raft); /* appends carry a new round number from now on */
 void raft_lease_answered(struct raft *raft, struct raft_peer *peer, const struct raft_append_result *result);
-uint64_t raft_lease_until(const struct raft *raft); /* 0: none */
-void raft_asking_timer(struct raft *raft);          /* these two while a request is out */
-uint64_t raft_asking_deadline(const struct raft *raft);
+uint64_t raft_lease_until(const struct raft *raft);     /* 0: the server has no lease */
+void raft_asking_timer(struct raft *raft);              /* only while a READ_INDEX is outstanding */
+uint64_t raft_asking_deadline(const struct raft *raft); /* only while a READ_INDEX is outstanding */
 void raft_reads_deinit(struct raft *raft);
 
 /* ---- membership.c ---- */
 raft_event_handler raft_configure;
-const struct raft_configuration *raft_effective(const struct raft *raft); /* decides every quorum */
-bool raft_configuration_pending(const struct raft *raft);                 /* not committed, or joint */
-void raft_follow_membership(struct raft *raft);    /* what a leader does after committing a configuration */
-void raft_follow_configuration(struct raft *raft); /* the peers are those of the effective configuration */
+const struct raft_configuration *raft_effective(const struct raft *raft); /* it decides every quorum */
+bool raft_configuration_pending(const struct raft *raft);                 /* it is not committed, or joint */
+void raft_follow_membership(struct raft *raft);    /* the leader's next step after a configuration is committed */
+void raft_follow_configuration(struct raft *raft); /* makes the peers those of the effective configuration */
 void raft_peers_deinit(struct raft_peers *peers);
 raft_index raft_last_for(const struct raft *raft, const struct raft_peer *peer); /* the last entry it may be sent */
-bool raft_held_back(const struct raft *raft, const struct raft_peer *peer);      /* ... which is not the last of all */
-/* A round up to `last`, where one is due. */
+bool raft_held_back(const struct raft *raft, const struct raft_peer *peer);      /* it may not get the whole log */
+/* Begins a round of catching up that ends at `last`, if the peer lacks entries and no round is under way. */
 void raft_catch_up_begin(struct raft *raft, struct raft_peer *peer, raft_index last);
-void raft_catch_up_moved(struct raft *raft, struct raft_peer *peer); /* its match is higher now */
+void raft_catch_up_moved(struct raft *raft, struct raft_peer *peer); /* called when the peer's match has grown */
 bool raft_caught_up(const struct raft *raft, const struct raft_peer *peer);
 bool raft_stuck(const struct raft *raft, const struct raft_peer *peer);
 
-/* ---- handover.c ---- */
+/* ---- transfer.c ---- */
 raft_event_handler raft_request_transfer;
 raft_message_handler raft_receive_timeout_now;
-void raft_advance_transfer(struct raft *raft); /* while there is a transfer: tells the target once it has everything */
-void raft_transfer_timer(struct raft *raft);   /* aborts; offers leadership to a preferred server */
+void raft_advance_transfer(struct raft *raft); /* sends TIMEOUT_NOW once the target has the whole log */
+void raft_transfer_timer(struct raft *raft);   /* abandons a transfer, or begins one to a preferred server */
 uint64_t raft_transfer_deadline(const struct raft *raft);
 void raft_transfer_at_once(struct raft *raft, raft_index match); /* to the best server that has at least `match` */
 
 /* ---- snapshot.c ---- */
 raft_event_handler raft_snapshot_taken;
 void raft_snapshots_deinit(struct raft_snapshots *snapshots);
-void raft_snapshots_add(struct raft *raft, const struct raft_snapshot_meta *meta); /* as the newest */
+void raft_snapshots_add(struct raft *raft, const struct raft_snapshot_meta *meta); /* copies it as the newest */
 const struct raft_snapshot_meta *raft_snapshots_newest(const struct raft *raft);   /* null: none */
-/* The newest, or one that is being sent. It must exist. */
+/* `index` must be that of the newest snapshot, or of one that is being sent. */
 const struct raft_snapshot_meta *raft_snapshots_find(const struct raft *raft, raft_index index);
 void raft_compact(struct raft *raft);
 
 /* ---- install.c ---- */
 raft_event_handler raft_chunk_was_read, raft_chunk_was_written, raft_snapshot_was_installed, raft_snapshot_failed;
 raft_message_handler raft_receive_install_snapshot, raft_receive_snapshot_result;
-void raft_send_snapshot(struct raft *raft, struct raft_peer *peer); /* begins one, or sends what may be sent of it */
+void raft_send_snapshot(struct raft *raft, struct raft_peer *peer); /* begins or continues sending */
 void raft_sending_interrupted(struct raft *raft, struct raft_peer *peer);
-void raft_sending_done(struct raft_peer *peer);                             /* it has all that only the snapshot held */
-bool raft_peer_gone(const struct raft *raft, const struct raft_peer *peer); /* long silent */
-void raft_install(struct raft *raft); /* all is written: emits SNAPSHOT_INSTALL once no write is outstanding */
+void raft_sending_done(struct raft_peer *peer);                             /* the peer can continue from the log */
+bool raft_peer_gone(const struct raft *raft, const struct raft_peer *peer); /* it has been silent for long */
+void raft_install(struct raft *raft); /* emits SNAPSHOT_INSTALL once no write is outstanding */
 void raft_incoming_forget(struct raft_incoming *incoming);
 
-/* ---- small questions ---- */
+/* ---- helpers ---- */
 static inline raft_index raft_min(raft_index a, raft_index b)
 {
     return a < b ? a : b;
@@ -274,7 +274,7 @@ static inline raft_index raft_max(raft_index a, raft_index b)
 {
     return a > b ? a : b;
 }
-static inline uint64_t raft_min_deadline(uint64_t a, uint64_t b) /* of two deadlines; 0: none */
+static inline uint64_t raft_min_deadline(uint64_t a, uint64_t b) /* 0 stands for no deadline */
 {
     return a == 0 || b == 0 ? raft_max(a, b) : raft_min(a, b);
 }
@@ -290,8 +290,8 @@ static inline bool raft_reads_wait(const struct raft *raft)
 {
     return raft->reads.asked.count > 0 || raft->reads.waiting.count > 0;
 }
-/* A snapshot is about to replace the log: it accepts no entries, and the server does not campaign. So the owner's
- * transaction and the core's memory change the same log in the same way. */
+/* While a snapshot is about to replace the log, the log accepts no entries, and the server does not campaign. So the
+ * owner's transaction and the core's memory change the same log in the same way. */
 static inline bool raft_log_frozen(const struct raft *raft)
 {
     return raft->incoming.complete;

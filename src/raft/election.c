@@ -18,8 +18,9 @@
  * - A server that hears a leader ignores other candidates (Ongaro §4.2.3), unless the leader has sent them (§3.10): a
  *   server that was removed, and does not know it, must not depose the leader of the others.
  * - With leases, a voter keeps its promise to a leader even after hearing of a later term, or after a restart (§6.4.1).
- * - A server hurries when its leader's process seems to have ended, and after its own start: it asks for pre-votes
- *   before its timeout. If it is wrong, the servers that hear the leader ignore it. A hurry raises one term at most.
+ * - A server holds an early election when its leader's process seems to have ended, and after its own start: it asks
+ *   for pre-votes before its timeout. If it is wrong, the servers that hear the leader ignore it. An early election
+ *   raises one term at most.
  * - A vote request, like a vote, waits until term, vote *and log* are durable. A candidate that asks earlier can crash,
  *   come back with less of a log, campaign in the same term and use a vote that was given to what it has lost.
  * - A server whose disk has dropped the end of its log gives only an unsure vote to a log that may lack those entries.
@@ -30,7 +31,7 @@
 #include <string.h>
 
 #define PREFERRED_MAX 2 /* a server waits for at most this many voters of higher priority */
-#define EARLY_STEPS   5 /* in a heartbeat: a step should be long enough for a pre-vote and a write */
+#define EARLY_STEPS   5 /* per heartbeat interval; a step should be long enough for a pre-vote and a write */
 
 const char *raft_role_name(enum raft_role role)
 {
@@ -43,7 +44,7 @@ const char *raft_role_name(enum raft_role role)
     return names[role];
 }
 
-/* The only place that assigns a role. */
+/* No other function assigns a role. */
 static void assign_role(struct raft *raft, enum raft_role role)
 {
     static const bool legal[4][4] = {
@@ -66,7 +67,7 @@ static void enter_term(struct raft *raft, raft_term term, const struct raft_id *
 
 /* ---- the election timeout ---- */
 
-/* The voters of a higher priority than this server's. */
+/* Counts the voters whose priority is higher than this server's. */
 static size_t preferred_count(const struct raft *raft)
 {
     const struct raft_configuration *configuration = raft_effective(raft);
@@ -79,8 +80,8 @@ static size_t preferred_count(const struct raft *raft)
     return count;
 }
 
-/* Drawn at random between the least timeout and twice that, so that few servers campaign at once (§5.2). Servers that
- * are preferred as leaders get time to go first: one least timeout, or two if there are several. */
+/* The timeout is drawn between the setting and twice that, so that few servers campaign at once (§5.2). A server waits
+ * for preferred servers to go first: it adds the setting once, or twice if there are several. */
 void raft_restart_election_timeout(struct raft *raft)
 {
     uint64_t min_us = raft->settings.election_timeout_us;
@@ -154,7 +155,7 @@ void raft_dropped_forget(struct raft *raft)
         raft->dropped = (struct raft_position){0};
 }
 
-/* ---- a follower again ---- */
+/* ---- becoming a follower ---- */
 
 /* A higher term makes any server a follower (§5.1). That alone does not restart the election timeout: only a
  * leader's message or a granted vote does (§5.2). Otherwise a server that can never win could block the others. */
@@ -170,7 +171,7 @@ void raft_become_follower(struct raft *raft, raft_term term, const struct raft_i
     raft->following = (struct raft_following){.verified = raft->commit_index};
 }
 
-/* ---- before the election timeout ---- */
+/* ---- early elections ---- */
 
 static bool is_early(const struct raft *raft)
 {
@@ -182,7 +183,7 @@ static uint64_t early_step_us(const struct raft *raft)
     return (raft->settings.heartbeat_us + EARLY_STEPS - 1) / EARLY_STEPS;
 }
 
-/* Servers hurry at the same moment, so an order keeps them from splitting the vote: by priority, then by id. */
+/* Servers begin an early election together. To avoid a split vote they take turns: by priority, then by id. */
 static bool goes_before(const struct raft *raft, const struct raft_id *one, const struct raft_id *other)
 {
     const struct raft_server *a = raft_configuration_find(raft_effective(raft), one);
@@ -191,7 +192,7 @@ static bool goes_before(const struct raft *raft, const struct raft_id *one, cons
     return a->priority != b->priority ? a->priority > b->priority : strcmp(one->text, other->text) < 0;
 }
 
-/* How many voters go before this server. */
+/* Counts the voters that go before this server. */
 static size_t rank(const struct raft *raft)
 {
     size_t count = 0;
@@ -199,7 +200,8 @@ static size_t rank(const struct raft *raft)
     return count;
 }
 
-/* The steps count from the end of every promise: the leader may be alive, and answer reads by its lease. */
+/* Schedules this server's turn `steps` after its promises have ended. Until then the leader may be alive, and may
+ * answer reads by its lease. */
 static void schedule_early(struct raft *raft, size_t steps)
 {
     uint64_t free_us = raft_max(raft->silent_until_us, raft->heard_us + raft_lease_promised(raft));
@@ -238,7 +240,8 @@ static bool votes_in(const struct raft *raft, const struct raft_configuration *c
 /* Only voters campaign, and only while their disk takes writes. Two cases need care:
  * - A configuration that takes this server's vote away may not be committed. The server then campaigns as a voter of
  *   the one before it, since it may be the only one that has that entry (membership.c); its own vote does not count.
- * - A server that has joined again under its old id finds its former self in the log, whose vote is not its own. */
+ * - A server that has joined again under its old id finds its earlier incarnation in the log, and must not use that
+ *   vote. */
 bool raft_may_campaign(const struct raft *raft)
 {
     if (raft_log_frozen(raft) || raft->gate.refused) return false;
@@ -260,9 +263,9 @@ static void ask(struct raft *raft, const struct raft_peer *peer)
     raft_gate_hold(raft, &message);
 }
 
-/* Repeated until answered (§5.1): a request may be lost, or may arrive while a voter is still bound by its promise to
- * the old leader. A voter grants its vote again to the same candidate. In a hurry all voters are asked again, so that
- * they keep giving way. */
+/* Requests are repeated until they are answered (§5.1): one may be lost, or may arrive while a voter is still bound by
+ * its promise to the old leader. A voter grants its vote again to the same candidate. In an early election all voters
+ * are asked again, so that they keep deferring their own turns. */
 static void ask_for_votes(struct raft *raft)
 {
     raft->ask_again_us = raft->now_us + (is_early(raft) ? early_step_us(raft) : raft->settings.heartbeat_us);
@@ -373,7 +376,7 @@ static uint64_t campaign_due(const struct raft *raft)
     return raft_max(raft->waiting_since_us + raft->election_timeout_us, raft->silent_until_us);
 }
 
-/* The server has heard no leader for an election timeout, or no candidate has won within one: a new campaign. */
+/* Begins a new campaign if no leader was heard, or no candidate has won, for an election timeout. */
 void raft_election_timer(struct raft *raft)
 {
     if (!raft_may_campaign(raft)) return;
@@ -393,8 +396,8 @@ uint64_t raft_election_deadline(const struct raft *raft)
 
 /* ---- the side that votes ---- */
 
-/* Such a request is ignored, including its term: a server that was cut off or removed must not depose a leader that the
- * others hear. If the leader itself asks, it no longer leads.
+/* A server that hears a leader ignores a vote request, including its term. Otherwise a server that was cut off or
+ * removed could depose that leader. If the leader itself asks, it no longer leads.
  *
  * With leases the voter's promise counts, even if the voter no longer knows to whom it was given: it may have heard of
  * a higher term since, or have restarted. */
@@ -424,7 +427,7 @@ static bool free_to_vote(const struct raft *raft, const struct raft_id *candidat
     return raft_id_none(vote) && raft_id_none(&raft->leader);
 }
 
-/* Of two servers that hurry with equal logs, only the first in the order gets the other's pre-vote. */
+/* Of two servers with equal logs in an early election, only the one whose turn is first gets the other's pre-vote. */
 static bool goes_first(const struct raft *raft, const struct raft_message *message)
 {
     const struct raft_request_vote *request = &message->request_vote;
@@ -432,7 +435,7 @@ static bool goes_first(const struct raft *raft, const struct raft_message *messa
     return equal && is_early(raft) && raft_may_campaign(raft) && goes_before(raft, &raft->id, &message->from);
 }
 
-/* A server that hurries does not compete with one that it has just given its pre-vote. */
+/* In an early election a server defers its own turn after it has granted a pre-vote. */
 static void yield_to_candidate(struct raft *raft)
 {
     if (raft->role != RAFT_FOLLOWER) raft_become_follower(raft, raft->hard_state.term, NULL);
@@ -473,7 +476,7 @@ enum error_code raft_receive_request_vote(struct raft *raft, const struct raft_m
     }
     if (ignores_candidate(raft, message)) return ERROR_OK;
 
-    /* A pre-vote changes neither term nor vote, and delays only a hurry. */
+    /* A pre-vote changes neither term nor vote, and delays only an early election. */
     if (request->pre) {
         bool free = message->term > raft->hard_state.term || free_to_vote(raft, &message->from);
         bool could_win = free && up_to_date(raft, request) && !goes_first(raft, message);

@@ -10,8 +10,8 @@
  *
  * Where this differs from the paper:
  * - A refusal carries a hint, so that the leader goes back term by term, not entry by entry (§5.3 suggests it).
- * - The disk works in the background. An answer speaks of durable entries only; while some are not durable yet it
- *   waits, and then serves for all that became durable together. A heartbeat is answered at once.
+ * - The disk works in the background. An answer covers durable entries only. While some are not durable yet it
+ *   waits, and then covers all that became durable together. A heartbeat is answered at once.
  * - The paper proves that no leader contradicts a committed entry. The proof needs disks that keep what they have
  *   written, and some do not. So this node checks, and stops rather than remove such an entry.
  */
@@ -40,7 +40,7 @@ enum error_code raft_hear_leader(struct raft *raft, const struct raft_message *m
 
 /* ---- what is committed stays ---- */
 
-/* Includes what was known to be committed before the last start. */
+/* The result includes what was known to be committed before the last start. */
 raft_index raft_known_commit(const struct raft *raft)
 {
     return raft_max(raft->commit_index, raft->stored_commit_index);

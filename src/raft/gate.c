@@ -2,7 +2,7 @@
  * The gate between the core and its disk (gate.h). Term, vote and log are "updated on stable storage before responding
  * to RPCs" (Figure 2). Here the disk works in the background, so the messages wait for it, not the server.
  *
- * A step gives out at most one PERSIST. Numbers ascend by one and are never reused.
+ * A step emits at most one PERSIST. Numbers ascend by one and are never reused.
  */
 #include "raft/gate.h"
 
@@ -35,10 +35,10 @@ bool raft_gate_stalled(const struct raft *raft)
 bool raft_gate_idle(const struct raft *raft)
 {
     const struct raft_gate *gate = &raft->gate;
-    return gate->write_count == 0 && !gate->refused; /* otherwise a write would be outstanding, since the last flush */
+    return gate->write_count == 0 && !gate->refused; /* the last flush has emitted all that was unwritten */
 }
 
-/* ---- writing: the difference between the core's memory and what was given out before ---- */
+/* ---- writing: the difference between the core's memory and what was emitted before ---- */
 
 static void drop_entries(struct raft_write *write)
 {
@@ -58,7 +58,7 @@ static void fill_entries(struct raft_write *write, const struct raft_log *log, r
     }
 }
 
-/* Does the core hold anything that was not given out yet? */
+/* Does the core hold anything that no write covers yet? */
 static bool has_unwritten(struct raft *raft)
 {
     const struct raft_disk_state *given = newest_disk_state(&raft->gate);
@@ -108,7 +108,7 @@ void raft_gate_hold(struct raft *raft, const struct raft_message *message)
     gate->held[position] = (struct raft_held){*message, raft->hard_state.term, true, 0};
 }
 
-/* What is not yet given out (disk full) will be in the next write. */
+/* Tells each message held in this step which write it waits for. On a full disk that is the next write. */
 static void number_fresh(struct raft *raft)
 {
     struct raft_gate *gate = &raft->gate;

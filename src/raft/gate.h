@@ -1,13 +1,13 @@
 /*
- * The gate between the core and its disk: what was given out to be written, what is durable, and the messages that must
- * wait until something is durable.
+ * The gate between the core and its disk tracks which writes are outstanding and what is durable. It holds back the
+ * messages that must wait until something is durable.
  *
- * A stand is what the disk holds after a write: the hard state, and up to where its log agrees with the core's. The
- * durable stand moves with PERSISTED; the newest stand is that of the last write given out. What must be written is
- * always the difference between the core's memory and the newest stand. There is no list of changes that could become
- * inconsistent, and after a refusal (refused writes are forgotten) the difference covers everything again.
+ * A disk state is what the disk holds after a write: the hard state, and up to where its log agrees with the core's.
+ * The durable state moves with PERSISTED; the newest state is that of the last write emitted. The next write is always
+ * the difference between the core's memory and the newest state. So no list of changes can become inconsistent, and
+ * after a refusal (refused writes are forgotten) the difference covers everything again.
  *
- * A truncation lowers the index of every stand, so a late completion never vouches for a replaced entry.
+ * A truncation lowers the index of every disk state, so a late completion never vouches for a replaced entry.
  *
  * Writes keep copies of their entries with references to the payloads, so the log may change in the meantime.
  */
@@ -33,9 +33,9 @@ struct raft_write {
 
 struct raft_held {
     struct raft_message message;
-    raft_term own_term; /* the sender's when held: dropped once the term has changed */
+    raft_term own_term; /* the message is dropped once the server has left this term */
     bool fresh;         /* held in this step: `sequence` is still to be assigned */
-    uint64_t sequence;  /* leaves once this is durable */
+    uint64_t sequence;  /* the message leaves once this write is durable */
 };
 
 struct raft_gate {
@@ -45,14 +45,14 @@ struct raft_gate {
     uint64_t waiting_us;          /* while writes are outstanding: the time of the last report */
     uint64_t took_us;             /* how long the last report took */
     uint64_t stalled_us;          /* when the last stall of the disk ended; 0: never */
-    uint64_t sequence;            /* last given out */
-    uint64_t persisted;           /* last reported */
+    uint64_t sequence;            /* of the last write emitted */
+    uint64_t persisted;           /* the sequence of the last write reported as durable */
     uint64_t hard_state_sequence; /* of the write that holds the present hard state */
 
     bool refused;      /* the disk is full: only a retry is written */
-    bool retry_due;    /* ... which the next flush gives out */
-    bool retrying;     /* ... or which is outstanding */
-    uint64_t retry_us; /* ... or which is given out then */
+    bool retry_due;    /* the next flush emits a retry */
+    bool retrying;     /* a retry is outstanding */
+    uint64_t retry_us; /* when the next retry is due */
 
     struct raft_held *held;
     size_t held_count, held_capacity;
@@ -64,19 +64,20 @@ void raft_gate_deinit(struct raft_gate *gate);
  * out in order, so a candidate's log, which is older than its term, is durable with it. One message of each kind is
  * held for each peer; a newer one replaces it. Appends are never held: a leader's term is durable before it leads. */
 void raft_gate_hold(struct raft *raft, const struct raft_message *message);
-/* At the end of a step: gives out the difference as one PERSIST, then sends the held messages that may leave. */
+/* Ends a step: emits the difference as one PERSIST, then sends the held messages that may leave. */
 void raft_gate_flush(struct raft *raft);
 
+/* Notes that the core has removed its entries from `from` on. */
 void raft_gate_truncated(struct raft_gate *gate, raft_index from);
-/* No write is outstanding: the disk's log equals the core's. */
+/* Returns true if no write is outstanding or refused, so that the disk's log equals the core's. */
 bool raft_gate_idle(const struct raft *raft);
-/* The disk's log, like the core's, is now the empty one after `index`. No write of entries is outstanding. */
+/* Notes that the disk's log is now the empty one after `index`. No write of entries is outstanding. */
 void raft_gate_installed(struct raft_gate *gate, raft_index index);
-/* PERSISTED. false: nothing new. */
+/* Handles PERSISTED. Returns false if the report covers no outstanding write. */
 bool raft_gate_persisted(struct raft_gate *gate, uint64_t sequence, uint64_t now_us);
-/* PERSIST_REFUSED, likewise. Nothing else is written until a retry succeeds. */
+/* Handles PERSIST_REFUSED, with the result of raft_gate_persisted. Nothing else is written until a retry succeeds. */
 bool raft_gate_refused(struct raft_gate *gate, uint64_t sequence, uint64_t retry_us);
-/* Writes are outstanding, and none has completed for an election timeout. */
+/* Returns true if writes are outstanding, and none has completed for an election timeout. */
 bool raft_gate_stalled(const struct raft *raft);
 bool raft_gate_hard_state_durable(const struct raft *raft);
 

@@ -25,9 +25,9 @@
 
 #define ANSWER_HEARTBEATS   2  /* heartbeats without an answer after which an attempt has failed */
 #define ANSWER_TIMEOUTS_MAX 2  /* election timeouts: the upper limit of that time */
-#define GIVEN_UP_TIMEOUTS   10 /* election timeouts of silence after which the follower is considered gone */
+#define GIVEN_UP_TIMEOUTS   10 /* election timeouts of silence after which the follower counts as gone */
 
-/* ---- the leader: when a transfer begins and ends ---- */
+/* ---- the leader: when sending begins and ends ---- */
 
 /* Only offers are sent until the follower answers one. */
 void raft_sending_interrupted(struct raft *raft, struct raft_peer *peer)
@@ -46,7 +46,7 @@ void raft_sending_done(struct raft_peer *peer)
     peer->returning = true;
 }
 
-/* Silent for so long that nothing more is kept for it. */
+/* Returns true if the peer has been silent for so long that no snapshot or entry is kept for it. */
 bool raft_peer_gone(const struct raft *raft, const struct raft_peer *peer)
 {
     uint64_t since_us = raft_max(peer->contact_us, peer->sending.begun_us);
@@ -73,7 +73,7 @@ static void send_chunk(struct raft *raft, const struct raft_peer *peer, const st
     raft_send(raft, &message);
 }
 
-/* A new attempt: with the same snapshot if part of it has arrived, otherwise with the newest. */
+/* Begins a new attempt: with the same snapshot if part of it has arrived, otherwise with the newest. */
 static void offer(struct raft *raft, struct raft_peer *peer)
 {
     static const struct raft_payload nothing = {0};
@@ -138,9 +138,9 @@ static void drive(struct raft *raft, struct raft_peer *peer)
     }
 }
 
-/* At the end of a step: begins a transfer if the follower needs a snapshot, and sends what may be sent. It ends when
- * the follower's log reaches the leader's (by this snapshot or otherwise), with the term of leadership, or after a long
- * silence. Heartbeats continue meanwhile. */
+/* Runs at the end of a step for a follower that needs a snapshot, and sends what may be sent. Sending ends when the
+ * follower's log reaches the leader's (by this snapshot or otherwise), when leadership ends, or after a long silence.
+ * Heartbeats continue meanwhile. */
 void raft_send_snapshot(struct raft *raft, struct raft_peer *peer)
 {
     if (peer->progress != RAFT_SNAPSHOT) begin_sending(raft, peer);
@@ -161,7 +161,7 @@ static struct raft_peer *reader_of(struct raft *raft, uint64_t token)
     return NULL;
 }
 
-/* CHUNK_READ. No bytes: this snapshot cannot be read, and the next attempt uses the newest. */
+/* Handles CHUNK_READ. No bytes mean that this snapshot cannot be read, and the next attempt uses the newest. */
 enum error_code raft_chunk_was_read(struct raft *raft, const struct raft_event *event)
 {
     const struct raft_payload *chunk = &event->chunk.bytes;
@@ -181,7 +181,7 @@ enum error_code raft_chunk_was_read(struct raft *raft, const struct raft_event *
 
 /* ---- the follower's answers ---- */
 
-/* Wait twice as long as the last answer took, or a little less than before. */
+/* The timeout becomes twice as long as the last answer took, but shrinks by an eighth at most. */
 static void adapt_timeout(const struct raft *raft, struct raft_sending *sending)
 {
     uint64_t twice_us = 2 * (raft->now_us - sending->heard_us);
@@ -191,7 +191,7 @@ static void adapt_timeout(const struct raft *raft, struct raft_sending *sending)
     sending->timeout_us = raft_min(raft_max(raft_max(twice_us, min_us), less_us), max_us);
 }
 
-/* Each chunk moves the offset forward. An answer that does not was to a chunk after a gap, or is a duplicate. */
+/* Each chunk moves the offset forward. Any other answer means a gap or a duplicate, and needs a new offer. */
 static void wanted(struct raft_sending *sending, uint64_t offset)
 {
     if (sending->offered) {
@@ -249,7 +249,7 @@ void raft_incoming_forget(struct raft_incoming *incoming)
     *incoming = (struct raft_incoming){0};
 }
 
-/* `result` says everything but which snapshot. */
+/* Sends `result`, with the snapshot's index and term filled in. */
 static void answer(struct raft *raft, const struct raft_id *to, const struct raft_snapshot_meta *meta,
                    struct raft_snapshot_result result)
 {
@@ -313,7 +313,7 @@ static enum error_code begin_incoming(struct raft *raft, const struct raft_messa
     incoming->meta = raft_snapshot_meta_copy(&message->install_snapshot.meta);
     incoming->from = message->from;
     incoming->leader_term = message->term;
-    incoming->asking = true; /* by an offer that is yet to come */
+    incoming->asking = true; /* chunks are ignored until an offer has been answered */
     incoming->offer_token = raft->snapshots.token + 1;
     return ERROR_OK;
 }
@@ -409,8 +409,8 @@ static void written(struct raft *raft)
     }
 }
 
-/* CHUNK_WRITTEN. From the answer to the newest offer on, these say how much has been written, and chunks continue from
- * there. Older ones are ignored, and so are all of them once everything is written. */
+/* Handles CHUNK_WRITTEN, which says how much has been written; chunks continue from there. Reports from before the
+ * newest offer are ignored, and so are all reports once everything is written. */
 enum error_code raft_chunk_was_written(struct raft *raft, const struct raft_event *event)
 {
     struct raft_incoming *incoming = &raft->incoming;
@@ -427,7 +427,7 @@ enum error_code raft_chunk_was_written(struct raft *raft, const struct raft_even
     return ERROR_OK;
 }
 
-/* At the end of a step. The snapshot replaces the log only once all writes to that log are done. */
+/* Runs at the end of a step. The snapshot replaces the log only once all writes to that log are done. */
 void raft_install(struct raft *raft)
 {
     struct raft_incoming *incoming = &raft->incoming;

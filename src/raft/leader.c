@@ -10,7 +10,7 @@
  *
  * Where this differs from the paper:
  * - The leader begins its term with an empty entry. In the paper that is for reads (§8); it also commits the entries of
- *   former terms without waiting for a client.
+ *   earlier terms without waiting for a client.
  * - The leader's disk writes entries while they are sent to the followers (Ongaro §10.2.1). The leader counts itself
  *   like any other server: up to what is durable.
  * - While the logs are not known to agree, a follower is probed: one append at a time. Then appends follow each other
@@ -113,7 +113,7 @@ enum error_code raft_propose(struct raft *raft, const struct raft_event *event)
                          raft->transfer.target.text);
     }
     /* A single entry always fits when nothing is waiting: a limit smaller than one entry must not block it forever. An
-     * operator's orders are small, and must not wait for many commands. */
+     * operator's admin requests are small, and must not wait for many commands. */
     bool admin = entries[0].type == RAFT_SETTINGS || entries[0].type == RAFT_SKIP;
     bool alone = count == 1 && (raft->uncommitted_bytes == 0 || admin);
     if (!alone && raft->uncommitted_bytes + bytes_of(entries, count) > raft->settings.uncommitted_bytes_max) {
@@ -129,7 +129,7 @@ enum error_code raft_propose(struct raft *raft, const struct raft_event *event)
 
 /* ---- commit ---- */
 
-/* Up to which index a server has the leader's log on its disk. `context`: the core. */
+/* Returns the index up to which a server has the leader's log on its disk. `context` is the core. */
 raft_index raft_durable_at(void *context, const struct raft_id *id)
 {
     const struct raft *raft = context;
@@ -152,7 +152,7 @@ static void settle(struct raft *raft)
     }
 }
 
-/* Without the delay of push_commit. Under load, a later append or commit tells the followers. */
+/* Tells eager followers of a commit without the delay of push_commit. Under load a later append does that. */
 static void notify_eager(struct raft *raft)
 {
     if (raft->log.last_index - raft->commit_index > EAGER_UNDER_WAY_MAX) return;
@@ -162,7 +162,7 @@ static void notify_eager(struct raft *raft)
     }
 }
 
-/* An entry of a former term may be on a majority and still be replaced (Figure 8). So the leader commits only entries
+/* An entry of an earlier term may be on a majority and still be replaced (Figure 8). So the leader commits only entries
  * of its own term by counting; that commits everything before them (§5.4.2). */
 void raft_advance_commit(struct raft *raft)
 {
@@ -221,7 +221,7 @@ static bool sendable(const struct raft *raft, const struct raft_peer *peer, raft
            (peer->flight_count == 0 || peer->flight_bytes < WINDOW_FULL_APPENDS * raft->settings.append_bytes_max);
 }
 
-/* Entries that are no longer in memory: one request at a time for each follower. */
+/* Asks the disk for entries that are no longer in memory. Each follower has one such request at a time. */
 static void ask_disk(struct raft *raft, struct raft_peer *peer, raft_index last)
 {
     peer->log_read_token = ++raft->log_read_token;
@@ -232,11 +232,11 @@ static void ask_disk(struct raft *raft, struct raft_peer *peer, raft_index last)
     effect->read_log.max_bytes = raft->settings.append_bytes_max;
 }
 
-/* What the follower lacks, from nextIndex to `last` (§5.3). */
+/* Sends what the follower lacks, from nextIndex to `last` (§5.3). */
 static void send_entries(struct raft *raft, struct raft_peer *peer, raft_index last)
 {
     while (peer->log_read_token == 0 && sendable(raft, peer, last)) {
-        assert(peer->next > raft->log.base.index); /* otherwise a transfer has begun, or the peer is paused */
+        assert(peer->next > raft->log.base.index); /* otherwise the peer gets a snapshot, or is paused */
         if (peer->next < raft_log_tail_first(&raft->log)) {
             ask_disk(raft, peer, last);
             return;
@@ -271,8 +271,8 @@ static struct raft_peer *reader_of(struct raft *raft, uint64_t token)
     return NULL;
 }
 
-/* LOG_READ. Much may have changed since the request: the entries are sent only if they are exactly what would be sent
- * now. No entries: a snapshot has replaced them on this disk, and the follower is paused until it answers. */
+/* Handles LOG_READ. Much may have changed since the request, so the entries are sent only if they are still the next
+ * ones. No entries mean that a snapshot has replaced them, and the follower is paused until it answers. */
 enum error_code raft_log_was_read(struct raft *raft, const struct raft_event *event)
 {
     const struct raft_entry *entries = event->log_read.entries;
@@ -314,10 +314,10 @@ enum error_code raft_unreachable(struct raft *raft, const struct raft_event *eve
 
 /* ---- followers that lose what they acknowledged ---- */
 
-/* Such a follower has also forgotten its later promises: maybe a vote in a later term, for a log that contradicts what
- * it acknowledges now. So in this term it counts in no quorum: for entries, rounds, leases or contact. It is sent the
- * log again, because others rely on its having it. A leader without a quorum steps down an election timeout later
- * (which leaves time to send), and the next term begins with what is on the disks. */
+/* A follower that has lost entries has also forgotten its later promises: maybe a vote in a later term, for a log that
+ * contradicts what it acknowledges now. So in this term it counts in no quorum: for entries, rounds, leases or contact.
+ * It is sent the log again, because others rely on its having it. A leader without a quorum steps down an election
+ * timeout later (which leaves time to send), and the next term begins with what is on the disks. */
 static void lost(struct raft *raft, struct raft_peer *peer, raft_index last)
 {
     if (!peer->forgot) {
@@ -459,8 +459,8 @@ void raft_begin_leadership(struct raft *raft)
     for (raft_index index = first; index <= raft->log.last_index; index++)
         raft->uncommitted_bytes += raft_entry_size(raft_log_entry(&raft->log, index));
 
-    /* The first entry of the term commits those of former terms (§5.4.2, §8). It is also the first heartbeat; followers
-     * that may not have it yet get a heartbeat without entries. */
+    /* The first entry of the term commits those of earlier terms (§5.4.2, §8). It is also the first heartbeat;
+     * followers that may not have it yet get a heartbeat without entries. */
     struct raft_entry noop = {.type = RAFT_NOOP};
     raft_append_own(raft, &noop);
     raft->term_start = raft->log.last_index;

@@ -72,8 +72,8 @@ const struct raft_configuration *raft_log_configuration_at(const struct raft_log
 
 raft_index raft_log_tail_first(const struct raft_log *log); /* last_index + 1 when nothing is in memory */
 const struct raft_entry *raft_log_entry(const struct raft_log *log, raft_index index); /* null: not in the tail */
-/* Entries of the tail from `first` on that are contiguous in memory: up to `last` and max_bytes, but at least one.
- * Fewer where the ring wraps: call again for the rest. */
+/* Returns entries of the tail from `first` on that are contiguous in memory: up to `last` and max_bytes, but at least
+ * one. Returns fewer where the ring wraps: call again for the rest. */
 const struct raft_entry *raft_log_slice(const struct raft_log *log, raft_index first, raft_index last, size_t max_bytes,
                                         size_t *count);
 

@@ -6,7 +6,7 @@
  * - One voter more or less is one entry: majorities before and after it overlap (Ongaro §4.1). Several at once go
  *   through a joint configuration, which needs a majority of the old voters and one of the new (§6).
  * - Only one change is under way at a time, and a leader takes none before it has committed an entry of its term.
- *   Without the second, leaders of different terms could make two majorities that do not overlap (2015).
+ *   Without the latter rule, leaders of different terms could make two majorities that do not overlap (2015).
  * - A new server first catches up without a vote (Ongaro §4.2.1).
  * - A leader that is not in the new configuration keeps leading, without counting itself, until that configuration is
  *   committed. Then it steps down (§6).
@@ -53,9 +53,9 @@ static bool new_majority_has(const struct raft *raft, const struct raft_configur
     return have > voters / 2;
 }
 
-/* The last entry that the server may be sent. A server that loses its vote gets the entry that takes it, and later
- * ones, only once that entry is committed. A joint configuration cannot be committed without the outgoing voters: they
- * get it once a majority of the remaining voters has it. */
+/* Returns the last entry that the server may be sent. A server that loses its vote gets the entry that takes it, and
+ * later ones, only once that entry is committed. A joint configuration cannot be committed without the outgoing voters:
+ * they get it once a majority of the remaining voters has it. */
 raft_index raft_last_for(const struct raft *raft, const struct raft_peer *peer)
 {
     raft_index index;
@@ -239,7 +239,7 @@ static void add_peer(struct raft *raft, const struct raft_peers *before, const s
         known->flights = NULL;
     } else {
         peer->id = *id;
-        peer->send_heartbeat = true; /* it has nothing yet, and will answer so */
+        peer->send_heartbeat = true; /* its answer shows where its log ends */
         raft_peer_restart(peer, RAFT_PROBE, raft->log.last_index + 1);
     }
     peer->voter = raft_configuration_is_voter(raft_effective(raft), id);

@@ -19,23 +19,23 @@ struct raft_flight {
     size_t bytes;
 };
 
-/* A round sends what the log held when the round began. */
+/* A peer catches up in rounds (Ongaro §4.2.1). A round sends what the log held when the round began. */
 struct raft_catch_up {
     raft_index target; /* of the round under way; 0: none is */
     uint64_t began_us;
     uint64_t moved_us; /* when its match last moved up, or the round began */
-    uint64_t rounds;   /* done */
+    uint64_t rounds;   /* completed rounds */
     uint64_t round_us; /* how long the last one took */
 };
 
-/* A snapshot being sent (install.c): valid in that progress only. */
+/* A snapshot that is being sent (install.c). The fields are valid only while the progress is RAFT_SNAPSHOT. */
 struct raft_sending {
-    raft_index index; /* which */
+    raft_index index; /* of the snapshot */
     uint64_t begun_us;
     uint64_t attempt;    /* the present one: chunks carry it, answers echo it */
     bool offered;        /* nothing else is sent until the offer is answered or found lost */
-    bool offer_due;      /* at the end of this step */
-    bool interrupted;    /* it failed for another reason than silence */
+    bool offer_due;      /* an offer is sent at the end of this step */
+    bool interrupted;    /* the attempt failed for another reason than silence */
     uint64_t acked;      /* bytes that have arrived */
     uint64_t next;       /* the next byte to be read and sent */
     uint64_t read_token; /* of its outstanding CHUNK_READ; 0: none */
@@ -58,11 +58,11 @@ struct raft_peer {
     bool forgot;             /* it has lost entries that it acknowledged in this term: never counts */
     uint64_t forgot_us;      /* when that was found out */
     bool paused;             /* probing: an append is in flight, or nothing may be sent until it answers */
-    bool send_heartbeat;     /* is sent a heartbeat at the end of this step */
-    uint64_t round;          /* the newest it has echoed */
+    bool send_heartbeat;     /* at the end of this step */
+    uint64_t round;          /* the newest heartbeat round that it has echoed */
     uint64_t contact_us;     /* when it last answered in this term; 0: never */
     raft_index commit_sent;  /* the newest commit index it was told */
-    bool eager;              /* as in its last answer */
+    bool eager;              /* it wants to hear of commits at once */
     uint64_t log_read_token; /* of its outstanding READ_LOG; 0: none */
     uint64_t lease_until_us; /* it helps no other candidate before this; 0: no promise */
     struct raft_catch_up catch_up;
@@ -77,12 +77,12 @@ struct raft_peer {
 struct raft_peers {
     struct raft_peer *peers; /* in the configuration's order; the departed come last */
     size_t count;
-    uint64_t configuration_changes;  /* as of which this is */
-    struct raft_peer_status *status; /* room for what raft_status hands out */
+    uint64_t configuration_changes;  /* the log's count when the peers were last renewed */
+    struct raft_peer_status *status; /* the array that raft_status returns */
 };
 
 struct raft_peer *raft_peers_find(const struct raft_peers *peers, const struct raft_id *id); /* null: none */
-/* The same, but null for a server that lost acknowledged entries. */
+/* Finds a peer that counts in quorums. Returns null for a server that has lost acknowledged entries. */
 const struct raft_peer *raft_peers_counted(const struct raft_peers *peers, const struct raft_id *id);
 /* Forgets what is in flight: sending begins again at `next`, in this progress. */
 void raft_peer_restart(struct raft_peer *peer, enum raft_progress progress, raft_index next);

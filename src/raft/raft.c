@@ -2,10 +2,10 @@
  * The core's entry point: takes one event, lets one handler change the state, and emits the consequences.
  *
  * Figure 2's rules for all servers are here:
- * - A higher term, in a request or in an answer, makes a server a follower (§5.1): raises and follow_term.
- * - Committed entries are applied, in order: emit_apply.
+ * - A higher term, in a request or in an answer, makes a server a follower (§5.1): see raises and follow_term.
+ * - Committed entries are applied, in order: see emit_apply.
  *
- * Read on in election.c (who leads), leader.c and follower.c (AppendEntries), reads.c, membership.c, handover.c,
+ * Read on in election.c (who leads), leader.c and follower.c (AppendEntries), reads.c, membership.c, transfer.c,
  * snapshot.c and install.c, gate.h (what waits for the disk), log.h.
  */
 #include "raft/core.h"
@@ -259,8 +259,8 @@ static void emit_apply(struct raft *raft)
     raft->emitted.applied = last;
 }
 
-/* DEADLINE: when the core must run next. Emitted only if it must be earlier than the last one. So a follower that hears
- * its leader ten times a second wakes once per election timeout, and sets the next deadline. */
+/* DEADLINE says when the core must run next. It is emitted only if it is earlier than the last one. So a follower that
+ * hears its leader ten times a second wakes once per election timeout, and sets the next deadline. */
 static void emit_deadline(struct raft *raft)
 {
     const struct raft_gate *gate = &raft->gate;
@@ -274,7 +274,7 @@ static void emit_deadline(struct raft *raft)
     raft_emit(raft, RAFT_EFFECT_DEADLINE)->deadline_us = deadline_us;
 }
 
-/* The invariants after every step. */
+/* Asserts the invariants after every step. */
 static void check(const struct raft *raft)
 {
     assert(raft->commit_index >= raft->log.base.index);
@@ -311,7 +311,7 @@ static void trim_unneeded(struct raft *raft)
 /* Handlers only change the state. Its consequences are found here, by comparing it with what was emitted before. */
 static void finish(struct raft *raft)
 {
-    /* First, because messages will point into the tail. What is applied is durable. */
+    /* The tail is trimmed first, because messages will point into it. Applied entries are durable, so they may go. */
     raft_log_trim(&raft->log, raft->applied_index, raft->settings.log_cache_bytes_max);
     trim_unneeded(raft);
     raft_dropped_forget(raft);

@@ -24,7 +24,7 @@
 struct raft; /* one server's core */
 
 struct raft_settings {
-    uint64_t election_timeout_us; /* least; drawn afresh between this and twice this */
+    uint64_t election_timeout_us; /* each timeout is drawn between this and twice this */
     uint64_t heartbeat_us;
     uint64_t disk_retry_us;
     size_t append_bytes_max;
@@ -56,7 +56,7 @@ enum raft_event_type {
     RAFT_EVENT_GONE,            /* a peer has closed its connections and refuses new ones; it may still be alive */
     RAFT_EVENT_REACHED,         /* a new connection to a peer takes messages */
     RAFT_EVENT_CONFIGURE,       /* a change of membership, at the leader */
-    RAFT_EVENT_TRANSFER,        /* hand leadership over, at the leader */
+    RAFT_EVENT_TRANSFER,        /* a transfer of leadership, at the leader */
     RAFT_EVENT_SNAPSHOT_TAKEN,  /* the owner's snapshot at an applied index is complete and synced, and the node would
                                    start from it: the log before it may be removed. Ignored when not newer */
     RAFT_EVENT_CHUNK_READ,      /* answers CHUNK_READ */
@@ -78,7 +78,7 @@ enum raft_refusal {
     RAFT_REFUSAL_DISK_FULL,
     RAFT_REFUSAL_PENDING,   /* another change is not committed yet, or still needs two majorities */
     RAFT_REFUSAL_TOO_EARLY, /* this term has not committed an entry yet (Ongaro 2015): try again soon */
-    RAFT_REFUSAL_TRANSFER,  /* leadership is being handed over */
+    RAFT_REFUSAL_TRANSFER,  /* leadership is being transferred */
     RAFT_REFUSAL_STALE,     /* the configuration has changed since: read it again */
     RAFT_REFUSAL_MALFORMED, /* ids invalid, duplicate or out of order; no address or incarnation; a leaving role */
     RAFT_REFUSAL_NO_VOTERS, /* no voter would be left */
@@ -100,7 +100,7 @@ struct raft_configure {
     raft_index expected; /* in: the index of the configuration it replaces (compare-and-set) */
     const struct raft_configuration *wanted;
     bool forced;               /* in: new voters need not have caught up */
-    uint64_t time_ms;          /* in: the stamp */
+    uint64_t time_ms;          /* in: the entry's time */
     raft_index index;          /* out */
     raft_term term;            /* out */
     enum raft_refusal refusal; /* out: the reason, when the step does not return OK */
@@ -109,12 +109,12 @@ struct raft_configure {
 struct raft_event {
     enum raft_event_type type;
     uint64_t now_us;      /* never less than in the event before */
-    raft_index keep_from; /* SNAPSHOT_TAKEN: the log before it may go, despite trailing_entries; 0: no such wish */
+    raft_index keep_from; /* SNAPSHOT_TAKEN: the log before it may go, despite trailing_entries; 0: not given */
     union {
         struct {
             const struct raft_durable *durable;
             uint64_t seed;
-            uint64_t incarnation; /* of this server: another one means a former server with its id. 0: not checked */
+            uint64_t incarnation; /* of this server: another one means an earlier server with its id. 0: not checked */
         } start;
         const struct raft_message *message; /* RECEIVE; message->to is this server */
         struct {                            /* PROPOSE: the caller sets type, flags, time_ms, seed, session,
@@ -143,7 +143,7 @@ struct raft_event {
             uint64_t token;            /* as given; a late answer is harmless */
             struct raft_payload bytes; /* CHUNK_READ: from the requested offset on; none: cannot be read */
             uint64_t offset;           /* CHUNK_WRITTEN: all bytes before it are there, in order */
-        } chunk;                       /* the four answers */
+        } chunk;                       /* CHUNK_READ, CHUNK_WRITTEN, SNAPSHOT_INSTALLED, SNAPSHOT_FAILED */
     };
 };
 
@@ -178,11 +178,11 @@ enum raft_effect_type {
     RAFT_EFFECT_COMPACT, /* the log up to up_to, and snapshots before snapshot_from, may be removed at any time */
 };
 
-/* A server's part in its term. */
+/* A server's role, its term, and the leader that it knows. */
 struct raft_role_state {
     enum raft_role role;
     raft_term term;
-    struct raft_id leader; /* "" : unknown */
+    struct raft_id leader; /* "": unknown */
 };
 
 struct raft_effect {
@@ -235,18 +235,18 @@ struct raft_effects {
 
 /* ---- calls ---- */
 
-/* `id` must be valid. Heap-owned by the caller until raft_free. */
+/* Makes a core, which the caller frees with raft_free. `id` must be valid. The first event must be START. */
 struct raft *raft_new(const char *id, const struct raft_settings *settings);
 void raft_free(struct raft *raft); /* drops every payload reference */
-/* Between two steps: new limits and sizes apply from the next step on. Timeouts, append_bytes_max, leases and clock
- * drift cannot change: pass the same values. */
+/* Changes the settings between two steps. New limits and sizes apply from the next step on. Timeouts, append_bytes_max,
+ * leases and clock drift cannot change: pass the same values. */
 void raft_adjust(struct raft *raft, const struct raft_settings *settings);
 
 /*
  * One event in, one set of effects out. Returns
  *   OK
  *   NOT_LEADER, OVERLOADED (uncommitted bytes), DISK_FULL   PROPOSE: nothing was appended
- *   UNAVAILABLE   PROPOSE: leadership is being handed over, nothing was appended: to be tried again, here or elsewhere,
+ *   UNAVAILABLE   PROPOSE: leadership is being transferred, nothing was appended: to be tried again, here or elsewhere,
  *                 after ROLE or TRANSFER_FAILED
  *   NOT_LEADER, DISK_FULL, UNAVAILABLE (in a moment), CONFLICT (stale), BAD_REQUEST   CONFIGURE: nothing was appended;
  *                 configure->refusal says why
@@ -261,16 +261,16 @@ enum error_code raft_step(struct raft *raft, const struct raft_event *event, str
  * less than min_us. There is a margin, so that leadership does not alternate between equals. */
 bool raft_much_slower(uint64_t slow_us, uint64_t quick_us, uint64_t min_us);
 
-/* The entry at an index while it is in memory (the tail): null when it must be read from the disk. Everything not yet
- * applied that was received since the start is in memory. Borrowed until the next step. */
+/* Returns the entry at an index while it is in memory (the tail), or null if it must be read from the disk. Everything
+ * not yet applied that was received since the start is in memory. Borrowed until the next step. */
 const struct raft_entry *raft_entry_at(const struct raft *raft, raft_index index);
 
-/* The core's view, for status pages, metrics and the simulator's invariants. Borrowed until the next step. */
-enum raft_membership { /* a peer's place in the effective configuration */
-                       RAFT_MEMBERSHIP_VOTER,
-                       RAFT_MEMBERSHIP_LEARNER,
-                       RAFT_MEMBERSHIP_LEAVING,  /* an outgoing voter: the next configuration drops it */
-                       RAFT_MEMBERSHIP_DEPARTED, /* removed: the leader keeps telling it so for a while */
+/* What a peer is in the effective configuration. */
+enum raft_membership {
+    RAFT_MEMBERSHIP_VOTER,
+    RAFT_MEMBERSHIP_LEARNER,
+    RAFT_MEMBERSHIP_LEAVING,  /* an outgoing voter: the next configuration drops it */
+    RAFT_MEMBERSHIP_DEPARTED, /* removed: the leader keeps telling it so for a while */
 };
 struct raft_peer_status {
     struct raft_id id;
@@ -280,7 +280,7 @@ struct raft_peer_status {
     size_t in_flight;
     uint64_t contact_us; /* when it last answered; 0: never in this term */
     /* Catching up in rounds (Ongaro §4.2.1), in this leader's term. */
-    uint64_t rounds;           /* done */
+    uint64_t rounds;           /* completed rounds */
     uint64_t round_us;         /* how long the last one took */
     bool caught_up;            /* the last round took less than an election timeout, and the peer still answers */
     bool stuck;                /* it lacks entries, but has accepted none for several election timeouts */
@@ -302,22 +302,23 @@ struct raft_status {
     raft_index last_index;
     raft_term last_term;
     raft_index commit_index;
-    raft_index stored_commit_index; /* also committed: known before the last start */
+    raft_index stored_commit_index; /* the commit index that the disk remembered at the start */
     struct raft_position dropped;   /* as in raft_durable, until the log has reached that position again */
     raft_index applied_index;       /* as reported by APPLIED */
     raft_index durable_index;
-    uint64_t persist_sequence; /* last given out */
+    uint64_t persist_sequence; /* of the last PERSIST */
     size_t uncommitted_bytes;
     size_t tail_bytes;
     bool disk_full;
     raft_index configuration_index;
     const struct raft_configuration *configuration;
     bool configuration_pending;           /* not committed here, or joint: no other change is accepted */
-    struct raft_id transfer_target;       /* "" : no transfer is under way */
+    struct raft_id transfer_target;       /* "": no transfer is under way */
     uint64_t lease_until_us;              /* of a leader; 0: none */
     const struct raft_peer_status *peers; /* of a leader: all other servers, in the configuration's order */
     size_t peer_count;
 };
+/* Fills in the core's view, for status pages, metrics and the simulator. Pointers are valid until the next step. */
 void raft_status(const struct raft *raft, struct raft_status *status);
 size_t raft_uncommitted_bytes(const struct raft *raft); /* of a leader's proposals */
 
@@ -327,13 +328,14 @@ size_t raft_uncommitted_bytes(const struct raft *raft); /* of a leader's proposa
 void raft_snapshot_prepare(const struct raft *raft, raft_index index, struct raft_snapshot_meta *meta,
                            struct buffer *configuration);
 
-/* The newest runs of the log's terms, `most` at most, ascending. Their count. */
+/* Copies the newest runs of the log's terms, ascending, at most count_max of them. Returns their number. */
 size_t raft_log_terms(const struct raft *raft, struct raft_term_run *runs, size_t count_max);
 
-/* The log's chain at an index: 0 when only the disk knows it. That of the entry that began a term here is kept. */
+/* Returns the log's chain at an index, or 0 if only the disk knows it. The chain of a term's first entry stays known
+ * if this process has appended that entry. */
 uint64_t raft_log_chain(const struct raft *raft, raft_index index);
 
-/* The log's term at an index: 0 when it is not in the log (before the snapshot, past the end). */
+/* Returns the log's term at an index, or 0 if it is not in the log (before the snapshot, past the end). */
 raft_term raft_log_term(const struct raft *raft, raft_index index);
 
 #endif

@@ -3,7 +3,7 @@
  * acknowledged before it was asked.
  *
  * A leader may answer from its state when it knows two things:
- * 1. All that is committed. A new leader has it in its log, but does not know how far it is committed before an entry
+ * 1. What is committed. A new leader has it in its log, but does not know how far it is committed before an entry
  *    of its own term is. So it answers nothing before that, even as the only server.
  * 2. That it still leads. It begins a heartbeat round after the read was asked. Once a quorum has answered that round,
  *    no newer leader had been elected when it began, and its commit index then covers all acknowledged writes.
@@ -47,7 +47,7 @@ static void ready(struct raft *raft, const struct raft_context *context, raft_in
     raft_send(raft, &message); /* a leader's term is durable */
 }
 
-/* Other servers are not told: they notice that the leader is silent, or has been replaced. */
+/* Fails the owner's reads. Other servers are not told: they notice that the leader is silent, or has been replaced. */
 static void fail(struct raft *raft, struct raft_contexts *contexts)
 {
     for (size_t i = 0; i < contexts->count; i++) {
@@ -110,7 +110,7 @@ void raft_advance_reads(struct raft *raft)
 
 /* ---- the leader's lease ---- */
 
-/* The follower's clock may run fast by that much, and the leader's slow. */
+/* Shortens a promise for clock drift: the follower's clock may run fast, and the leader's slow. */
 static uint64_t shortened(const struct raft *raft, uint64_t promise_us)
 {
     uint64_t drift = raft_min(raft->settings.clock_drift_ppm, MILLION);
@@ -134,7 +134,7 @@ static uint64_t promised_until(void *context, const struct raft_id *id)
     return peer ? peer->lease_until_us : 0;
 }
 
-/* No lease holds before this term's first commit, while leadership is being handed over, or after a server was told to
+/* No lease holds before this term's first commit, during a transfer of leadership, or after a server was told to
  * campaign in this term: voters accept such a candidate at once. */
 uint64_t raft_lease_until(const struct raft *raft)
 {

@@ -8,7 +8,7 @@
  * Here the owner writes the snapshot and says when it is complete and synced. Then all that it covers may be removed,
  * except:
  * - a few entries, so that a follower that is a little slow needs no snapshot;
- * - a snapshot that is being sent, however many newer ones are taken, so that a transfer under load completes (bug 32);
+ * - a snapshot that is being sent, however many newer ones are taken, so that sending completes under load (bug 32);
  * - the log after such a snapshot, until its receiver has caught up by appends or is gone. Otherwise it would need the
  *   next one.
  */

@@ -19,20 +19,21 @@
 
 #define RAFT_SNAPSHOT_META_HEADER_SIZE 80
 
-/* Appends. */
+/* Appends the meta's bytes to `out`. */
 void raft_snapshot_meta_encode(const struct raft_snapshot_meta *meta, struct buffer *out);
 
-/* All of `bytes` is one meta; meta->configuration points into it. OK; CORRUPT: damaged, cut short
- * or too long; VERSION: another format level. */
+/* Decodes `bytes`, which must be exactly one meta; meta->configuration points into them. CORRUPT: they are damaged,
+ * cut short or too long. VERSION: they have another format level. */
 enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapshot_meta *meta, struct error *error);
 
-/* A copy that owns its configuration: to be freed with memory_free. */
+/* Returns a copy that owns its configuration's bytes. Free these with memory_free. */
 struct raft_snapshot_meta raft_snapshot_meta_copy(const struct raft_snapshot_meta *meta);
 
-/* Equal in every field: a partial copy of one snapshot may be continued with bytes of the other. */
+/* Returns true if all fields are equal. Then a partial copy of one snapshot may be continued with bytes of the
+ * other. */
 bool raft_snapshot_meta_equal(const struct raft_snapshot_meta *a, const struct raft_snapshot_meta *b);
 
-/* Of the bytes at `offset` of a snapshot's data. It covers the offset, to find misplaced chunks too. */
+/* Returns the checksum of a snapshot's bytes at `offset`. It covers the offset, to detect misplaced chunks too. */
 uint64_t raft_chunk_checksum(uint64_t offset, struct slice bytes);
 
 #endif

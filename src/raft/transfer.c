@@ -1,5 +1,5 @@
 /*
- * Handing over leadership (Ongaro §3.10): to a server that an operator names, to a preferred one, or because a leader
+ * Leadership transfer (Ongaro §3.10): to a server that an operator names, to a preferred one, or because a leader
  * must go.
  *
  * The paper's steps:
@@ -13,15 +13,15 @@
  *
  * Preference is not in the paper. A leader that has led for a while offers leadership to a voter of higher priority
  * that has caught up; preferred servers also campaign first (election.c). Neither prevents the only capable server from
- * leading. A server whose disk is much slower than the leader's gets no offer: it would hand leadership back.
+ * leading. A server whose disk is much slower than the leader's gets no offer: it would transfer leadership back.
  */
 #include "raft/core.h"
 
 #define STALLED_TIMEOUTS         8  /* election timeouts after a stall of its disk: a server does not take over */
 #define TRANSFER_FAILED_TIMEOUTS 16 /* election timeouts until leadership is offered again */
-#define SLOWER_FACTOR            4  /* times as long, so that leadership does not alternate between equals */
+#define SLOWER_FACTOR            4  /* the margin, so that leadership does not alternate between equal disks */
 
-/* ---- to whom ---- */
+/* ---- choosing the target ---- */
 
 static uint32_t priority_of(const struct raft *raft, const struct raft_id *id)
 {
@@ -44,7 +44,7 @@ static bool better(const struct raft *raft, const struct raft_peer *a, const str
     return priority != other ? priority > other : a->match > b->match;
 }
 
-/* The best of the voters that answer and have at least `match`; null: there is none. */
+/* Returns the best of the voters that answer and have at least `match`, or null. */
 static const struct raft_peer *best_of(const struct raft *raft, raft_index match)
 {
     const struct raft_peer *best = NULL;
@@ -56,7 +56,7 @@ static const struct raft_peer *best_of(const struct raft *raft, raft_index match
     return best;
 }
 
-/* `wanted` may be "": the best one. */
+/* An empty `wanted` asks for the best voter. */
 static enum error_code choose(const struct raft *raft, const struct raft_id *wanted, struct raft_id *target)
 {
     bool any = raft_id_none(wanted);
@@ -141,7 +141,7 @@ bool raft_much_slower(uint64_t slow_us, uint64_t quick_us, uint64_t min_us)
     return min_us > 0 && slow_us >= min_us && slow_us / SLOWER_FACTOR >= quick_us;
 }
 
-/* Was it much slower than this leader in its recent writes? */
+/* Was the peer much slower than this leader in its recent writes? */
 static bool was_slow_recently(const struct raft *raft, const struct raft_peer *peer)
 {
     const struct raft_catch_up *catch_up = &peer->catch_up;
@@ -150,7 +150,7 @@ static bool was_slow_recently(const struct raft *raft, const struct raft_peer *p
            raft_much_slower(catch_up->round_us, raft->gate.took_us, raft->settings.slow_write_us);
 }
 
-/* To a voter of higher priority than this leader's, if one has caught up. */
+/* Begins a transfer to a voter of higher priority than this leader's, if one has caught up. */
 static void offer(struct raft *raft)
 {
     raft->offer_transfer_us = raft->now_us + RAFT_OFFER_TIMEOUTS * raft->settings.election_timeout_us;
@@ -179,7 +179,7 @@ uint64_t raft_transfer_deadline(const struct raft *raft)
 
 /* ---- the server that is told to campaign ---- */
 
-/* The disk does not answer, or did not until recently. */
+/* Returns true if the disk does not answer, or did not until recently. */
 static bool stalls(const struct raft *raft)
 {
     uint64_t since_us = raft->gate.stalled_us;
@@ -187,7 +187,7 @@ static bool stalls(const struct raft *raft)
     return raft_gate_stalled(raft) || (since_us != 0 && raft->now_us < until_us);
 }
 
-/* An order of an older term is void. The sender may not know everything about this server: it campaigns only if it
+/* A TIMEOUT_NOW of an older term is void. The sender may not know everything about this server: it campaigns only if it
  * still may, and if its disk answers. Otherwise the vote request would wait for the disk and later, accepted by all,
  * depose the leader of that time. Nor does the server campaign soon after such a stall: leadership would alternate
  * between a preferred server with such a disk and the others. */

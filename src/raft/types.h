@@ -21,7 +21,7 @@ typedef uint64_t raft_term;
 typedef uint64_t raft_index; /* the first entry has index 1; 0 is before the log */
 
 struct raft_id {
-    char text[ID_MAX + 1]; /* "" : none */
+    char text[ID_MAX + 1]; /* "": none */
 };
 
 static inline bool raft_id_equal(const struct raft_id *a, const struct raft_id *b)
@@ -38,16 +38,17 @@ static inline bool raft_id_none(const struct raft_id *id)
 
 /* ---- entries ---- */
 
-enum raft_entry_type { /* frozen numbers */
-                       RAFT_NOOP = 0,
-                       RAFT_CONFIGURATION = 1, /* payload: raft/configuration.h */
-                       RAFT_INIT = 2, /* payload: host/replica/system.h: format level, settings, bundle, config */
-                       RAFT_DEPLOY = 3,
-                       RAFT_COMMAND = 4,  /* payload: [name, arguments] */
-                       RAFT_SESSION = 5,  /* payload: session_body_write (base/types/request.h); `session`: its id */
-                       RAFT_SETTINGS = 6, /* payload: host/replica/system.h: {name: value} of those that change */
-                       RAFT_SKIP = 7,
-                       RAFT_RESTORE = 8, /* payload: host/replica/restore_log.c: a part of a backup being restored */
+/* The numbers of all enums in this file are stored or sent, and must not change. */
+enum raft_entry_type {
+    RAFT_NOOP = 0,
+    RAFT_CONFIGURATION = 1, /* payload: raft/configuration.h */
+    RAFT_INIT = 2,          /* payload: host/replica/system.h: format level, settings, bundle, config */
+    RAFT_DEPLOY = 3,
+    RAFT_COMMAND = 4,  /* payload: [name, arguments] */
+    RAFT_SESSION = 5,  /* payload: session_body_write (base/types/request.h); `session`: its id */
+    RAFT_SETTINGS = 6, /* payload: host/replica/system.h: {name: value} of those that change */
+    RAFT_SKIP = 7,
+    RAFT_RESTORE = 8, /* payload: host/replica/restore_log.c: a part of a backup being restored */
 };
 #define RAFT_ENTRY_TYPES 9
 
@@ -69,7 +70,7 @@ struct raft_entry {
     raft_index index;
     uint64_t time_ms; /* the leader's stamp, never less than the previous entry's; except for the first entry after a
                          snapshot, so the replicated clock is the greatest stamp applied so far */
-    uint64_t seed;    /* stamped */
+    uint64_t seed;    /* for the script's random numbers; drawn by the leader */
     uint64_t session; /* 0: none */
     uint64_t sequence;
     struct provenance provenance;
@@ -89,11 +90,11 @@ static inline void raft_entry_drop(const struct raft_entry *entry)
 
 /* ---- configurations ---- */
 
-enum raft_server_role { /* frozen numbers */
-                        RAFT_VOTER = 0,
-                        RAFT_LEARNER = 1,
-                        RAFT_LEAVING = 2, /* only in a joint configuration: an outgoing voter that the next
-                                             configuration drops; its addresses and incarnation are needed until then */
+enum raft_server_role {
+    RAFT_VOTER = 0,
+    RAFT_LEARNER = 1,
+    RAFT_LEAVING = 2, /* only in a joint configuration: an outgoing voter that the next
+                         configuration drops; its addresses and incarnation are needed until then */
 };
 
 struct raft_address {
@@ -116,7 +117,7 @@ struct raft_server {
     size_t label_count;
 };
 
-/* Servers sorted by id. `outgoing` holds the voters of the former configuration while two majorities are needed
+/* Servers sorted by id. `outgoing` holds the voters of the previous configuration while two majorities are needed
  * (joint consensus); empty otherwise. Owned: raft_configuration_deinit frees all of it. */
 struct raft_configuration {
     raft_index previous; /* index of the previous configuration: a compare-and-set names it */
@@ -134,7 +135,8 @@ struct raft_hard_state {
     uint64_t promise_us; /* after a restart a promise to a leader may bind it for this long (election.c); 0: none */
 };
 
-/* Snapshot meta (formats.md). At index 0 it is the first configuration of a bootstrapped cluster and no data. */
+/* What describes a snapshot (snapshot_meta.h has its bytes). At index 0 it is the first configuration of a bootstrapped
+ * cluster and no data. */
 struct raft_snapshot_meta {
     raft_index index;
     raft_term term;
@@ -143,7 +145,7 @@ struct raft_snapshot_meta {
     uint64_t state_hash;  /* of the user's state tree at index */
     uint64_t size;        /* bytes of data; 0 at index 0 */
     raft_index configuration_index;
-    struct slice configuration; /* encoded, as of index; empty in a blank node */
+    struct slice configuration; /* encoded, as of index; empty in an uninitialized node */
 };
 
 /* A run of entries of one term. */
@@ -185,7 +187,7 @@ struct raft_durable {
     size_t run_count;
     const struct raft_entry *configurations; /* every CONFIGURATION entry in the log, ascending, with payload */
     size_t configuration_count;
-    const struct raft_entry *skips; /* every SKIP entry in the log, likewise; the core ignores them */
+    const struct raft_entry *skips; /* every SKIP entry in the log, ascending, with payload; the core ignores them */
     size_t skip_count;
     raft_index committed; /* the log up to here was known to be committed: a lower bound */
     /* The disk has dropped entries that this server may have acknowledged, and the log has not reached this position
@@ -209,7 +211,7 @@ struct raft_persist {
 
 /* ---- messages between cores ---- */
 
-/* One row per message: name, number (frozen on the wire), text. */
+/* One row per message: name, number on the wire, text. */
 /* clang-format off */
 #define RAFT_MESSAGE_TABLE(X) \
     X(REQUEST_VOTE,  1, "request_vote") \
@@ -267,7 +269,7 @@ struct raft_append_result {
     raft_term conflict_term;   /* a hint: the follower's term at conflict_index - 1, the last entry that may agree */
     raft_index conflict_index; /* from here on its log is not the leader's */
     uint64_t round;            /* echo */
-    uint64_t state_index, state_chain; /* the follower's, as above */
+    uint64_t state_index, state_chain; /* the follower's, as in raft_append */
     uint64_t promise_us; /* for this long after that round the follower helps no other candidate; 0: no promise */
     uint64_t clock_ms;   /* the follower's wall clock, set and read by the core's owner; 0: unknown */
     bool eager;          /* the follower wants to hear of commits at once; set by the core's owner */
@@ -301,11 +303,10 @@ struct raft_install_snapshot {
     bool last;         /* the chunk ends the snapshot */
 };
 
-enum raft_snapshot_status {                           /* frozen numbers */
-                            RAFT_SNAPSHOT_WANTED = 0, /* the bytes from `offset` on */
-                            RAFT_SNAPSHOT_INSTALLED =
-                                1, /* the receiver has everything the snapshot covers, durably, up to `match` */
-                            RAFT_SNAPSHOT_REFUSED = 2, /* not now (disk full), or a stale term */
+enum raft_snapshot_status {
+    RAFT_SNAPSHOT_WANTED = 0,    /* the bytes from `offset` on */
+    RAFT_SNAPSHOT_INSTALLED = 1, /* the receiver durably has the log up to `match` */
+    RAFT_SNAPSHOT_REFUSED = 2,   /* not now (disk full), or a stale term */
 };
 
 struct raft_snapshot_result {
@@ -334,8 +335,8 @@ struct raft_message {
 };
 
 const char *raft_message_name(unsigned type); /* "append"; null if unknown */
-/* A message's fields, in the order of the wire, which is frozen: new fields go to the end, marked as `later`. Offsets
- * count from the struct raft_message. Null if unknown. */
+/* Returns a message's fields in the order of the wire, or null for an unknown type. Offsets count from the struct
+ * raft_message. */
 const struct field *raft_message_fields(unsigned type);
 
 #endif

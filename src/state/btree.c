@@ -1,7 +1,7 @@
 /*
- * Order: a B+tree of items. Leaves are linked. An inner node's entry i refers to the least item under its child i, so
- * there are no separate separator keys: after a change below, the entry is updated from the child. An inner node
- * also counts the items under it, which gives positions.
+ * The B+tree that keeps items in the order of their keys. Leaves are linked. An inner node's entry i refers to the
+ * first item under its child i, so there are no separate separator keys: after a change below, the entry is updated
+ * from the child. An inner node also counts the items under it, which gives positions.
  *
  * A table with few keys is one small leaf that grows by doubling; only a root leaf is ever smaller than NODE_MAX. A
  * full node splits in two halves. If the new key goes to its end, the node stays full and a new one begins, so keys
@@ -54,7 +54,7 @@ static void node_free(struct state_node *node)
 #define PREFETCH_ITEMS(node) \
     for (unsigned entry = 0; entry < (node)->count; entry++) __builtin_prefetch(items_of(node)[entry])
 
-/* Heads, items and, in inner nodes, children. */
+/* Moves heads, items and, in inner nodes, children. */
 static void move_entries(struct state_node *to, size_t at, const struct state_node *from, size_t first, size_t count)
 {
     if (count == 0) return;
@@ -76,7 +76,7 @@ static uint64_t word_at(const uint8_t *bytes)
     return __builtin_bswap64(get_u64(bytes));
 }
 
-/* Highest byte first, so that heads compare like the bytes; a short key is padded with zeros. */
+/* A head is big-endian, so that heads compare like the bytes; a short key is padded with zeros. */
 static uint64_t head_of(struct slice key, uint32_t prefix)
 {
     if (key.size >= prefix + 8u) return word_at(key.data + prefix);
@@ -95,8 +95,8 @@ static int compare_prefix(const struct state_node *node, struct slice key)
     return order ? order : -(key.size < node->prefix);
 }
 
-/* The first entry at or above the key, for a key that shares the node's prefix. Items are only looked at where their
- * heads are equal. Then a key that ends within its head is the beginning of the other, and the sizes decide. */
+/* Finds the first entry at or above a key that shares the node's prefix. An item is read only if the heads are equal.
+ * Then a key that ends within its head is a prefix of the other key, and the sizes decide. */
 static uint32_t bound_by_heads(const struct state_node *node, struct slice key, bool *exact)
 {
     uint64_t head = head_of(key, node->prefix);
@@ -120,7 +120,7 @@ static uint32_t bound_by_heads(const struct state_node *node, struct slice key, 
     return low;
 }
 
-/* The first entry at or above the key. */
+/* Finds the first entry at or above the key. */
 INLINE_CALLS static uint32_t bound(const struct state_node *node, struct slice key, bool *exact)
 {
     *exact = false;
@@ -129,7 +129,7 @@ INLINE_CALLS static uint32_t bound(const struct state_node *node, struct slice k
     return bound_by_heads(node, key, exact);
 }
 
-/* Finds the leaf that contains the key, if any does: follows the last child whose least item is not above the key. */
+/* Finds the leaf that contains the key, if any does: follows the last child whose first item is not above the key. */
 static const struct state_node *descend(const struct state_node *node, struct slice key)
 {
     while (node->height > 0) {
@@ -358,7 +358,7 @@ static struct state_node *add_entry(struct state_node **at, uint32_t i, struct s
     return right;
 }
 
-/* Moves items from the full leaf i to a neighbour, until both have room. false: the neighbours are nearly full too. */
+/* Moves items from the full leaf i to a neighbour, until both have space. Returns false if both are nearly full. */
 static bool spill(struct state_node *node, uint32_t i)
 {
     struct state_node **children = children_of(node), *full = children[i];
@@ -503,7 +503,7 @@ struct state_item *btree_remove(struct state_node **root, struct state_key key)
     return item;
 }
 
-/* As deep as the tree is high. */
+/* The recursion is as deep as the tree is high. */
 void btree_free(struct state_node *root, void (*each)(struct state_item *item))
 {
     if (!root) return;

@@ -16,7 +16,7 @@ struct found {
     struct btree_position position;
 };
 
-/* ---- where to go on ---- */
+/* ---- where to continue ---- */
 
 static struct found in_array(const struct state_table *table, int64_t at)
 {
@@ -30,7 +30,7 @@ static struct found in_tree(struct btree_position position)
     return (struct found){.key = item_key(item), .slot = item_slot(item), .position = position};
 }
 
-/* The nearer of the next key in the tree and the next in the run. */
+/* Finds the nearer of the next key in the tree and the next in the run. */
 static struct found seek_integer(const struct state_table *table, const struct state_key *key, bool beyond,
                                  bool reverse)
 {
@@ -43,7 +43,7 @@ static struct found seek_integer(const struct state_table *table, const struct s
     return in_array(table, at);
 }
 
-/* The first key at or beyond `key` in the cursor's direction; null: from the beginning. */
+/* Finds the first key at or beyond `key` in the cursor's direction; null: from the beginning. */
 static struct found seek(const struct state_table *table, const struct state_key *key, bool beyond, bool reverse)
 {
     if (!reverse) {
@@ -80,8 +80,8 @@ static struct found step(const struct state_cursor *cursor)
 
 /* ---- where to begin ---- */
 
-/* In reverse, the cursor begins before the least string above all strings with the prefix: that is the prefix with its
- * last byte below 255 increased by one, and cut there. */
+/* In reverse, the cursor begins before the smallest string above all strings with the prefix: that is the prefix with
+ * its last byte below 255 increased by one, and cut there. */
 static struct found first_with_prefix(const struct state_table *table, const struct state_range *range)
 {
     struct state_key begin = state_key_string(range->prefix);
@@ -144,7 +144,8 @@ struct state_slot scan_next(struct state_cursor *cursor, struct state_key *key)
     return found.slot;
 }
 
-/* Forward only; `at` is the offset of the next field. After the view was expanded, step searches for the last key. */
+/* Steps forward in a view; `at` is the offset of the next field. After the view was expanded, step searches for the
+ * last key. */
 static bool next_in_view(struct state_cursor *cursor, struct state_key *key, struct state_value *value)
 {
     const struct packed *packed = cursor->table->packed;

@@ -1,7 +1,7 @@
 /*
- * The hash of the tree: the sum, modulo 2^64, of one term per plain value, and one per table (which includes its
- * kind). A term depends only on the path from the root, the key and the value. So a change costs only the terms
- * that it affects, and equal trees have equal hashes.
+ * The hash of the tree is a sum, modulo 2^64, of one hash per plain value and one per table (which includes its kind).
+ * Each of them depends only on the path from the root, the key and the value. So a change costs only the hashes that
+ * it affects, and equal trees have equal hashes.
  */
 #include "state/internal.h"
 
@@ -97,7 +97,7 @@ void value_attach(struct state *state, struct state_table *table, struct state_k
         subtree_attach(state, slot->table, path_of(table, key), table->depth + 1u);
         slot->table->parent = table;
         slot->table->key = key;
-        note_add(table, key, slot->table);
+        pack_queue_add(table, key, slot->table);
     } else {
         uint64_t hash = field_hash(table->path, &(struct state_field){key, slot_value(slot)});
         table->sum += hash;
@@ -125,7 +125,7 @@ void value_detach(struct state *state, struct state_table *table, struct state_k
 static void visit_attach(struct state_key key, struct state_slot *slot, void *context)
 {
     struct state_table *table = context;
-    value_attach(table->notes->state, table, key, slot);
+    value_attach(table->pack_queue->state, table, key, slot);
 }
 
 void subtree_attach(struct state *state, struct state_table *table, uint64_t path, unsigned depth)
@@ -134,7 +134,7 @@ void subtree_attach(struct state *state, struct state_table *table, uint64_t pat
     table->path = path;
     table->depth = (uint8_t)depth;
     table->status = TABLE_ATTACHED;
-    table->notes = state->notes;
+    table->pack_queue = state->pack_queue;
     table->sum = 0;
     if (!table->is_view) table_each(table, visit_attach, table);
     state->hash += table->is_view ? packed_hash(path, table->packed) : table_kind_hash(table);
@@ -146,17 +146,17 @@ static void visit_detach(struct state_key key, struct state_slot *slot, void *co
 {
     struct state_table *table = context;
     if (slot->type != STATE_TABLE && slot->type != SLOT_PACKED) return;
-    value_detach(table->notes->state, table, key, slot, (enum table_status)table->status);
+    value_detach(table->pack_queue->state, table, key, slot, (enum table_status)table->status);
 }
 
-/* Visits only tables and packed records: a table stores the sum of its other terms. */
+/* Visits only tables and packed records: a table stores the sum of its plain values' hashes. */
 void subtree_detach(struct state *state, struct state_table *table, enum table_status status)
 {
     assert(table->status == TABLE_ATTACHED);
     state->hash -= table->is_view ? packed_hash(table->path, table->packed) : table->sum + table_kind_hash(table);
     state->bytes -= state_weight(table);
     table->status = (uint8_t)status;
-    note_remove(table);
+    pack_queue_remove(table);
     if (table->nested > 0) table_each(table, visit_detach, table);
     table->path = 0;
 }
@@ -174,6 +174,6 @@ void subtree_mark_deleted(struct state_table *table, const struct state_table *p
     table->key = key;
     table->path = 0;
     table->depth = (uint8_t)(parent->depth + 1u);
-    table->notes = parent->notes;
+    table->pack_queue = parent->pack_queue;
     if (table->nested > 0) table_each(table, visit_mark_deleted, table);
 }

@@ -1,9 +1,9 @@
 /*
- * Points: a hash table of a table's string items, in addition to the tree that orders them, once the tree has more than
- * one leaf. A lookup then reads one bucket and one item instead of descending.
+ * The hash index: a hash table of a table's string items, in addition to the tree that orders them, once the tree has
+ * more than one leaf. A lookup then reads one bucket and one item instead of descending.
  *
  * A bucket is a cache line with seven items and seven bits of each one's hash. An item whose bucket is full goes to the
- * next one with room. Each bucket counts the items that went past it, so a search knows where to end.
+ * next one with a free slot. Each bucket counts the items that went past it, so a search knows where to end.
  *
  * The table grows in small steps with every change, because growing at once would stall the node. First the new buckets
  * are cleared, which touches their pages one after the other. Then the items move.
@@ -27,7 +27,7 @@
 #define MANY_PASSED   (255 * ONE_PASSED) /* the count stays there */
 
 struct bucket {
-    uint64_t tags; /* a byte for each place, 0: free. The highest byte counts the items that went past */
+    uint64_t tags; /* a byte for each slot, 0: free. The highest byte counts the items that went past */
     struct state_item *items[SLOTS];
 };
 
@@ -79,7 +79,7 @@ static struct bucket *after(const struct buckets *in, struct bucket *bucket)
     return bucket + 1 < in->at + in->count ? bucket + 1 : in->at;
 }
 
-/* A set of places: the highest bit of each byte that equals `mark`. */
+/* Returns a set of slots: the highest bit of each byte that equals `tag`. */
 static uint64_t slots_with(const struct bucket *bucket, uint64_t tag)
 {
     uint64_t differs = bucket->tags ^ tag * EACH_SLOT, low = 0x7f * EACH_SLOT;
@@ -131,7 +131,7 @@ static bool take(struct buckets *in, uint64_t hash, struct slice key)
 
 /* ---- growing ---- */
 
-/* Doubles; or approaches the size for the announced items so that few of them ever move. */
+/* Doubles the buckets, or approaches the size for the announced items, so that few of them ever move. */
 static void grow(struct hash_index *index, uint32_t announced)
 {
     size_t count = announced / 9 * 2, current = index->current.count;
@@ -141,7 +141,7 @@ static void grow(struct hash_index *index, uint32_t announced)
     index->done = 0;
 }
 
-/* Is complete before the current buckets have gained an eighth of an item each. */
+/* Clears a part of the new buckets. All are clear before the current ones have gained an eighth of an item each. */
 static void clear_some(struct hash_index *index)
 {
     size_t count = index->next.count * 8 / index->current.count, left = index->next.count - index->done;

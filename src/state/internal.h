@@ -19,7 +19,7 @@
 
 /* ---- memory (pool.c) ---- */
 #define POOL_STEP 8
-void *pool_alloc(size_t size); /* not 0 */
+void *pool_alloc(size_t size); /* `size` must not be 0 */
 void pool_free(void *block, size_t size);
 static inline size_t pool_round(size_t size)
 {
@@ -31,10 +31,10 @@ static inline size_t pool_round(size_t size)
  * to decide whether the state may grow. */
 #define TABLE_WEIGHT  112 /* a table, empty */
 #define RUN_WEIGHT    24  /* an element of the run: its slot, and the array's reserve */
-#define ITEM_WEIGHT   72  /* any other element: its item with a short key, and its place in the tree */
+#define ITEM_WEIGHT   72  /* any other element: its item with a short key, and its entry in the tree */
 #define TREE_WEIGHT   64  /* the first node of a tree, beyond what its items count */
-#define INDEX_WEIGHT  40  /* a string key's place among the points, which exist ... */
-#define UNINDEXED_MAX 32  /* ... with more strings than this */
+#define INDEX_WEIGHT  40  /* a string key's entry in the hash index */
+#define UNINDEXED_MAX 32  /* a table with more string keys than this counts a hash index */
 #define SHORT_KEY     16  /* bytes of a key that are part of an item's weight */
 
 static inline uint64_t keys_weight(uint64_t length, uint64_t items, uint64_t strings)
@@ -65,7 +65,7 @@ struct packed {
     uint8_t bytes[];
 };
 
-/* The fields are in the order of their keys. Null: they are not a record of that kind. */
+/* Packs fields that are in the order of their keys. Returns null if they are not a record of that kind. */
 struct packed *packed_new(const struct state_field *fields, unsigned count, bool object);
 struct packed *packed_copy(const struct packed *packed);
 void packed_free(struct packed *packed); /* null is allowed */
@@ -90,7 +90,7 @@ static inline struct packed_reader packed_read(const struct packed *packed)
 
 bool packed_read_value(struct mp_reader *bytes, struct state_value *value); /* the slow path of packed_next */
 
-/* Borrows strings. false: the end; in bytes from outside also anything that is not a complete field of a record. */
+/* Reads the next field, and borrows its strings. Returns false at the end, or if no whole plain field follows. */
 MP_INLINE bool packed_next(struct packed_reader *reader, struct state_field *field)
 {
     struct mp_reader *bytes = &reader->bytes;
@@ -131,7 +131,7 @@ uint64_t slot_bytes(const struct state_slot *slot);         /* what state_writte
 struct state_slot slot_copy(const struct state_slot *slot); /* of a table only the pointer */
 void text_free(struct state_text *text);
 
-/* Borrows. Except for strings, both unions have the same bits. */
+/* Returns the value, and borrows a string. Except for strings, both unions have the same bits. */
 static inline struct state_value slot_value(const struct state_slot *slot)
 {
     assert(slot->type != SLOT_PACKED);
@@ -143,19 +143,19 @@ static inline struct state_value slot_value(const struct state_slot *slot)
 /* A key and its value in one allocation. */
 struct state_item {
     uint32_t size;       /* of the key */
-    uint16_t value_size; /* for the value */
-    uint8_t type; /* a slot's, and the room has that slot's 8 bytes; or ITEM_PACKED, and the room has the record */
+    uint16_t value_size; /* bytes reserved for the value */
+    uint8_t type;        /* a slot's type, stored with that slot's 8 bytes; or ITEM_PACKED, with the record */
     bool is_string;
-    uint8_t bytes[]; /* the room, then the key: a string's bytes, or 8 bytes that sort like the integers */
+    uint8_t bytes[]; /* the value, then the key: a string's bytes, or 8 bytes that sort like the integers */
 };
 
 struct state_item *item_new(struct state_key key, struct state_slot slot);
 void item_free(struct state_item *item);                        /* with its value; null is allowed */
 struct state_slot item_take(struct state_item *item);           /* leaves NIL */
 void item_set(struct state_item *item, struct state_slot slot); /* takes the slot; does not free the old value */
-bool item_fits(const struct state_item *item);                  /* its room suits its value */
+bool item_fits(const struct state_item *item);                  /* value_size suits the value */
 
-/* Highest byte first, with the sign bit inverted: then the bytes sort like the integers. */
+/* Integer keys are stored big-endian with the sign bit inverted, so that the bytes sort like the integers. */
 static inline void integer_key_write(uint8_t bytes[8], int64_t integer)
 {
     put_u64(bytes, __builtin_bswap64((uint64_t)(integer ^ INT64_MIN)));
@@ -182,9 +182,9 @@ static inline struct state_slot item_slot(const struct state_item *item) /* borr
     return slot;
 }
 
-/* ---- the order of items (order.c) ---- */
+/* ---- the B+tree of items (btree.c) ---- */
 /* A node of a B+tree. After the header: heads[capacity], items[capacity], and children[capacity] if height > 0. In an
- * inner node items[i] is the least item under children[i]. A head is the 8 bytes of a key after the prefix that all
+ * inner node items[i] is the first item under children[i]. A head is the 8 bytes of a key after the prefix that all
  * keys of the node share, so that most comparisons need only the node. */
 struct state_node {
     uint16_t count, capacity;
@@ -201,24 +201,24 @@ void btree_insert(struct state_node **root, struct state_item *item);           
 struct state_item *btree_remove(struct state_node **root, struct state_key key); /* it must be there */
 void btree_append(struct state_node **root, struct state_item *item);            /* its key is above all others */
 void btree_free(struct state_node *root, void (*each)(struct state_item *item));
-void btree_replace(struct state_node *root, struct state_item *item); /* the item with the same key */
+void btree_replace(struct state_node *root, struct state_item *item); /* replaces the item with that key */
 
-/* The cursor's next key, and its slot, which the table owns; NIL: the end. Not for views. */
+/* Returns the cursor's next key and its slot, which the table owns; NIL at the end. Not for views. */
 struct state_slot scan_next(struct state_cursor *cursor, struct state_key *key);
 
 struct btree_position {
     const struct state_node *leaf; /* null: past either end */
     uint32_t at;
 };
-/* The first key at or above `key` (null: the first of all); with `beyond` only above it. In reverse: the last at or
- * below `key`; with `beyond` only below it. */
+/* Finds the first key at or above `key` (null: the first of all); with `beyond` only above it. In reverse: the last at
+ * or below `key`; with `beyond` only below it. */
 struct btree_position btree_seek(const struct state_node *root, const struct state_key *key, bool beyond, bool reverse);
 struct btree_position btree_step(struct btree_position position, bool reverse);
 struct state_item *btree_item(struct btree_position position);                            /* null: past the end */
-uint32_t btree_rank(const struct state_node *root, struct state_key key, bool including); /* as in ranks.h */
+uint32_t btree_rank(const struct state_node *root, struct state_key key, bool including); /* as state_keys_below */
 struct state_item *btree_select(const struct state_node *root, uint32_t below);
 
-/* ---- items by hash (points.c) ---- */
+/* ---- the hash index of string keys (hash_index.c) ---- */
 struct hash_index;
 struct hash_index *hash_index_new(const struct state_node *root); /* with all items of a small tree */
 void hash_index_free(struct hash_index *index);                   /* null is allowed; does not free the items */
@@ -238,8 +238,8 @@ enum table_status {
 };
 
 struct state_table {
-    uint64_t path;            /* hash of the path from the root, for the terms of its keys. DELETED: see state.c */
-    uint64_t sum;             /* of its own terms, while attached; without those of nested tables */
+    uint64_t path; /* hash of the path from the root, which seeds the hashes of its keys. DELETED: see state.c */
+    uint64_t sum;  /* of the hashes of its plain values, while attached */
     struct state_slot *array; /* 1..length */
     uint32_t length, capacity;
     struct state_node *integers; /* other integers */
@@ -247,10 +247,10 @@ struct state_table {
     struct hash_index *index;         /* the strings by hash; null while one leaf holds them all */
     struct overlay *overlay;          /* values that a snapshot still needs (snapshot.c); null: none */
     struct packed *packed;            /* a view's content; after view_expand only kept for borrowed strings */
-    struct notes *notes;              /* of its tree; null while it is being built */
-    struct note *note;                /* null: none */
-    const struct state_table *parent; /* where it was put last, once it has been in the tree ... */
-    struct state_key key;             /* ... a string is borrowed from the parent's item */
+    struct pack_queue *pack_queue;    /* of its tree; null while it is being built */
+    struct pack_entry *pack_entry;    /* null: none */
+    const struct state_table *parent; /* where it was put last, once it has been in the tree */
+    struct state_key key;             /* in the parent; a string is borrowed from the parent's item */
     uint64_t texts;                   /* the weight of its strings: values and long keys */
     uint32_t count;
     uint32_t string_keys;
@@ -258,7 +258,7 @@ struct state_table {
     uint32_t references;
     uint32_t tag;
     uint32_t revision; /* changes with the set of keys */
-    uint32_t passed;   /* the last snapshot that does not need it: it joined the tree later, or is written */
+    uint32_t passed;   /* the number of the last snapshot that has written it, or began before it joined */
     uint8_t status;    /* enum table_status */
     uint8_t depth;     /* in the tree, or before it was taken out */
     bool object;       /* its kind, whatever keys it has; see state_is_object */
@@ -275,18 +275,18 @@ static inline enum table_kind table_kind(const struct state_table *table)
     return table->undecided ? KIND_UNDECIDED : state_is_object(table) ? KIND_OBJECT : KIND_ARRAY;
 }
 
-/* With all its content. A referenced table's struct stays. */
+/* Frees a table with all its content. The struct of a referenced table stays. */
 void table_free(struct state_table *table);
 uint64_t table_bytes(const struct state_table *table); /* what state_written counts for it */
 
-/* The remaining functions are not for views. This one borrows; NIL: no such key. *item is null in the run. */
+/* The remaining functions are not for views. table_find borrows the value, or returns NIL. *item is null in the run. */
 struct state_slot table_find(const struct state_table *table, struct state_key key, struct state_item **item);
 /* Stores another form of the value that table_find has found. Does not free the old form. */
 void table_set(struct state_table *table, struct state_key key, struct state_item *item, struct state_slot slot);
 /* Moves the value of a string key to a new item that fits it. Returns the old item, for the caller to free. */
 struct state_item *table_refit(struct state_table *table, struct state_item *item);
-/* Puts without journal or hash. *old gets the previous value (NIL: none), which the caller then owns. *moved grows by
- * the elements moved between tree and array. Returns a string key's item; null for an integer. */
+/* Puts without undo record or hash. *old gets the previous value (NIL: none), which the caller then owns. *moved grows
+ * by the elements moved between tree and array. Returns a string key's item; null for an integer. */
 struct state_item *table_put(struct state_table *table, struct state_key key, struct state_slot slot,
                              struct state_slot *old, uint64_t *moved);
 /* Deletes an existing key. The caller owns *old and the returned item of a string key; null for an integer. */
@@ -304,10 +304,11 @@ typedef void table_visit(struct state_key key, struct state_slot *slot, void *co
 void table_each(const struct state_table *table, table_visit *visit, void *context); /* the run, then the trees */
 
 /* ---- records as tables (views.c) ---- */
-/* Separate from its state, because a restore moves all tables to another one. */
-struct notes {
+/* The tables that state_pack will try to pack. The queue is separate from its state, because a restore moves all
+ * tables to another state. */
+struct pack_queue {
     struct state *state;
-    struct note *fresh, *waiting; /* waiting: for the end of a snapshot */
+    struct pack_entry *fresh, *waiting; /* waiting: for the end of a snapshot */
     size_t fresh_count;
 };
 
@@ -316,36 +317,36 @@ struct state_table *view_new(struct packed *packed); /* takes it */
 struct state_table *view_open(const struct state_table *parent, struct state_key key, struct state_item *item);
 void view_expand(struct state_table *view);
 struct state_slot view_close(struct state_table *view); /* frees the view, and returns its record */
-/* When a table joins the tree, and when it leaves. A string key must be the one in the parent's item. */
-void note_add(struct state_table *parent, struct state_key key, struct state_table *table);
-void note_remove(struct state_table *table);
+/* These are called when a table joins or leaves the tree. A string key must be the one in the parent's item. */
+void pack_queue_add(struct state_table *parent, struct state_key key, struct state_table *table);
+void pack_queue_remove(struct state_table *table);
 
 /* ---- msgpack's elements (encode.c) ---- */
 void encode_head(bool object, uint64_t count, struct buffer *out); /* of a table */
 void encode_key(struct state_key key, struct buffer *out);
-/* Returns what is wrong; null: nothing. An array or a map becomes a table value without a table. */
+/* These two return null, or what is wrong. An array or a map becomes a table value without a table. */
 const char *key_of_item(const struct mp_item *item, struct state_key *key);
 const char *value_of_item(const struct mp_item *item, struct state_value *value);
 
-/* ---- hashes (terms.c) ---- */
+/* ---- hashes (hash.c) ---- */
 #define ROOT_PATH        0x6d6f6f6e636c6176u
 #define SYSTEM_ROOT_PATH 0x74696d6572733321u
-/* Of a value that is not a table, in the table with that path. */
+/* Hashes a key and its plain value, in the table with that path. */
 uint64_t field_hash(uint64_t path, const struct state_field *field);
-/* All terms of the record with that path. */
+/* Hashes the whole record with that path. */
 uint64_t record_hash(uint64_t path, const struct state_field *fields, unsigned count, bool object);
-/* Of a table itself: that it exists, and its kind. */
+/* Hashes the existence and the kind of a table, without its content. */
 uint64_t table_kind_hash(const struct state_table *table);
 uint64_t kind_hash(uint64_t path, enum table_kind kind);
 uint64_t packed_hash(uint64_t path, const struct packed *packed);
 uint64_t path_below(uint64_t path, struct state_key key);
 uint64_t path_of(const struct state_table *table, struct state_key key);
-/* Attach: adds the table and its content to hash and bytes. Detach: subtracts them. */
+/* Attaching adds a table and its content to the state's hash and bytes. Detaching subtracts them. */
 void subtree_attach(struct state *state, struct state_table *table, uint64_t path, unsigned depth);
 void subtree_detach(struct state *state, struct state_table *table, enum table_status status);
-/* For a table put into one that was taken out of the tree: marks it, and all in it, as out of the tree. */
+/* Marks a table and its nested tables as DELETED, when it is put into a parent that was taken out of the tree. */
 void subtree_mark_deleted(struct state_table *table, const struct state_table *parent, struct state_key key);
-/* Attach and detach for any value of a table in the tree. value_attach needs the key as note_add does. */
+/* These attach and detach any value of a table in the tree. value_attach needs the key as pack_queue_add does. */
 void value_attach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot);
 void value_detach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot,
                   enum table_status status);
@@ -355,20 +356,18 @@ void value_detach(struct state *state, struct state_table *table, struct state_k
 bool snapshot_needs(const struct state_snapshot *snapshot, const struct state_table *table, struct state_key key);
 /* May the snapshot have a pointer to this table of the tree? */
 bool snapshot_refers(const struct state_snapshot *snapshot, const struct state_table *table);
-/* Before a key of an attached table is changed. */
+/* Saves a key's value before it is changed, if the snapshot needs it. */
 void snapshot_before(struct state_snapshot *snapshot, struct state_table *table, struct state_key key);
-void snapshot_joins(struct state_snapshot *snapshot, struct state_table *table); /* with all tables in it */
-/* Before a value is freed. true: the snapshot keeps it, and frees it later. */
+void snapshot_joins(struct state_snapshot *snapshot, struct state_table *table); /* marks a new subtree as not needed */
+/* Call this before freeing a value. Returns true if the snapshot takes the value, to free it later. */
 bool snapshot_keeps(struct state_snapshot *snapshot, const struct state_slot *slot);
 
 /* ---- the tree (state.c) ---- */
 struct undo_record;
 
-struct state_snapshot;
-
 struct state {
     struct state_table *root, *system_root;
-    struct notes *notes;
+    struct pack_queue *pack_queue;
     struct state_snapshot *snapshot; /* being written; null: none */
     uint32_t snapshots;              /* begun so far */
     uint64_t hash;

@@ -1,6 +1,6 @@
 /*
- * See readers.h. A mark is the hash of something that can be read: a key, the keys with a prefix, or the order of a
- * list. A write looks up the few marks that it affects; each mark lists its readers.
+ * Read sets (readers.h). A dependency is the hash of something that can be read: a key, the keys with a prefix, or the
+ * order of a list. A write looks up the few dependencies that it affects; each dependency lists its readers.
  */
 #include "state/readers.h"
 
@@ -13,7 +13,7 @@
 #define PREFIX_MAX 63    /* bytes; a longer prefix is cut */
 #define SLOTS_MIN  64
 
-/* Added to a place. */
+/* A dependency's hash is a path's hash plus one of these. */
 enum { READ_KEY, READ_TABLE, READ_ORDER, READ_PREFIX, READ_ANYTHING };
 
 struct state_dependency {
@@ -25,8 +25,8 @@ struct state_dependency {
 struct state_read {
     struct state_reader *reader;
     struct state_dependency *dependency;
-    struct state_read *next, **back; /* of the mark */
-    struct state_read *earlier;      /* of the reader */
+    struct state_read *next, **back; /* among the dependency's reads */
+    struct state_read *earlier;      /* among the reader's reads */
 };
 
 struct state_reader *state_reading;
@@ -61,7 +61,7 @@ static uint64_t prefix_hash(uint64_t path, struct slice key, size_t size)
 
 /* ---- reads ---- */
 
-static void note(uint64_t hash)
+static void add_read(uint64_t hash)
 {
     struct state_reader *reader = state_reading;
     struct state_readers *readers = reader->readers;
@@ -83,11 +83,11 @@ static void note(uint64_t hash)
 
 void state_read_key(const struct state_table *table, struct state_key key)
 {
-    note(path_of(table, key) + READ_KEY);
-    if (!key.is_string) note(table->path + READ_ORDER);
+    add_read(path_of(table, key) + READ_KEY);
+    if (!key.is_string) add_read(table->path + READ_ORDER);
 }
 
-/* What all keys of the range begin with. */
+/* Returns the bytes that all keys of the range begin with. */
 static struct slice prefix_of(const struct state_range *range)
 {
     const struct state_key *from = range->from, *to = range->to;
@@ -103,25 +103,25 @@ void state_read_range(const struct state_table *table, const struct state_range 
     struct slice prefix = range ? prefix_of(range) : (struct slice){0};
     size_t size = prefix.size < PREFIX_MAX ? prefix.size : PREFIX_MAX;
     if (size > 0) state_reading->readers->prefix_sizes |= UINT64_C(1) << size;
-    note(size > 0 ? prefix_hash(table->path, prefix, size) : table->path + READ_TABLE);
+    add_read(size > 0 ? prefix_hash(table->path, prefix, size) : table->path + READ_TABLE);
 }
 
 static void visit_read(struct state_key key, struct state_slot *slot, void *parent)
 {
     if (slot->type == STATE_TABLE) state_read_deep(slot->table);
-    if (slot->type == SLOT_PACKED) note(path_below(*(uint64_t *)parent, key) + READ_TABLE);
+    if (slot->type == SLOT_PACKED) add_read(path_below(*(uint64_t *)parent, key) + READ_TABLE);
 }
 
 void state_read_deep(const struct state_table *table)
 {
     uint64_t path = table->path;
-    note(table->nested < READS_MAX ? path + READ_TABLE : READ_ANYTHING);
+    add_read(table->nested < READS_MAX ? path + READ_TABLE : READ_ANYTHING);
     if (table->nested > 0 && table->nested < READS_MAX) table_each(table, visit_read, &path);
 }
 
 void state_read_anything(void)
 {
-    note(READ_ANYTHING);
+    add_read(READ_ANYTHING);
 }
 
 void state_reader_forget(struct state_reader *reader)

@@ -16,7 +16,7 @@ struct state_reader { /* initially zero */
     struct state_read *reads;
     size_t count;
 };
-#define STATE_READ_BYTES 72 /* of memory, at most, for each of `count` */
+#define STATE_READ_BYTES 72 /* the most memory that one read takes */
 
 struct state_readers {
     struct state_observer observer;                              /* for state_observe */
@@ -34,11 +34,11 @@ void state_readers_advance(struct state_readers *readers); /* touches the reader
 void state_readers_touch(const struct state *state, const struct state_table *table, struct state_key key);
 void state_reader_forget(struct state_reader *reader);
 
-/* The reader that the calls below note for, with its `readers` set. Null: there is none, do not call them. */
+/* The calls below add to this reader's read set; its `readers` must be set. Do not call them while it is null. */
 extern struct state_reader *state_reading;
 void state_read_key(const struct state_table *table, struct state_key key);
 void state_read_range(const struct state_table *table, const struct state_range *range); /* null: all keys */
 void state_read_deep(const struct state_table *table);                                   /* with all tables in it */
-void state_read_anything(void); /* something outside the tree */
+void state_read_anything(void); /* for a read of something outside the tree */
 
 #endif

@@ -3,7 +3,7 @@
  *
  * Canonical bytes have their keys in order, so each key is added after the last one, without a search, and keys out of
  * order are refused. The tree's hash is computed meanwhile. An announced count gets no memory in advance (except in
- * points.c, in proportion to the keys that have arrived). An incomplete element waits for the next piece.
+ * hash_index.c, in proportion to the keys that have arrived). An incomplete element waits for the next piece.
  */
 #include "state/internal.h"
 
@@ -27,7 +27,7 @@ struct state_restore {
     struct reading stack[VALUE_DEPTH_MAX];
     unsigned depth;
     bool whole;
-    bool announces_system_root, has_root; /* the bytes have an annex; their root has begun */
+    bool announces_system_root, has_root; /* has_root: the root has begun */
     struct buffer rest;                   /* of an incomplete element */
     struct error failure;
 };
@@ -56,7 +56,7 @@ static enum error_code take_key(struct state_restore *restore, struct reading *r
     return ERROR_OK;
 }
 
-/* The key of the open table's next value; in an array the next index. */
+/* Consumes and returns the key of the open table's next value. In an array that is the next index. */
 static struct state_key key_of(struct reading *reading)
 {
     if (!reading->map) reading->key = state_key_integer((int64_t)reading->table->length + 1);
@@ -83,7 +83,7 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
     if (restore->depth == 0 && restore->has_root) {
         table = restore->state->system_root = state_build(item->type == MP_MAP);
         table->status = TABLE_ATTACHED;
-        table->notes = restore->state->notes;
+        table->pack_queue = restore->state->pack_queue;
         table->path = SYSTEM_ROOT_PATH;
         table->depth = 1;
     } else if (restore->depth == 0) {
@@ -95,7 +95,7 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
         struct state_key key = key_of(outer);
         table = state_build(item->type == MP_MAP);
         table->status = TABLE_ATTACHED;
-        table->notes = outer->table->notes;
+        table->pack_queue = outer->table->pack_queue;
         table->path = path_of(outer->table, key);
         table->depth = (uint8_t)(outer->table->depth + 1u);
         table_append(outer->table, key, slot_of(state_of_table(table)), outer->count);
@@ -213,7 +213,7 @@ enum error_code state_restore_feed(struct state_restore *restore, struct slice b
     while (!code && !restore->whole) {
         if (take_record(restore, &reader)) continue;
         const uint8_t *start = reader.at;
-        if (!mp_read(&reader, &item) && !mp_read_some(&reader, &item, &malformed)) break; /* the second says why */
+        if (!mp_read(&reader, &item) && !mp_read_some(&reader, &item, &malformed)) break; /* which sets `malformed` */
         code = take(restore, &item, slice_of(start, (size_t)(reader.at - start)));
     }
     if (!code && malformed) code = fail(restore, "malformed msgpack");
@@ -244,10 +244,10 @@ enum error_code state_restore_finish(struct state_restore *restore, uint64_t has
     state->system_root = old->system_root;
     state->hash = old->hash;
     state->bytes = old->bytes;
-    state->notes = old->notes;
-    state->notes->state = state;
-    old->notes = before.notes;
-    old->notes->state = old;
+    state->pack_queue = old->pack_queue;
+    state->pack_queue->state = state;
+    old->pack_queue = before.pack_queue;
+    old->pack_queue->state = old;
     old->root = before.root;
     old->system_root = before.system_root;
     old->hash = before.hash;

@@ -5,7 +5,7 @@
 #include <string.h>
 
 #define INSIDE_MAX 384 /* bytes of a record in its item; the sizes of larger ones vary too much */
-#define UNUSED_MAX 128 /* bytes of an item's room beside a record */
+#define UNUSED_MAX 128 /* unused bytes that an item may have beside its record */
 
 struct state_slot slot_of(struct state_value value)
 {
@@ -104,12 +104,12 @@ void item_set(struct state_item *item, struct state_slot slot)
     }
 }
 
-/* A table's note borrows the key, so that item must stay until state_pack. */
+/* A queued table borrows its key from the item, so that item must stay until state_pack. */
 bool item_fits(const struct state_item *item)
 {
     struct state_slot slot = item_slot(item);
     if (item->type == ITEM_PACKED) return item->value_size <= packed_size(slot.packed) + UNUSED_MAX;
-    if (slot.type == STATE_TABLE && slot.table->note) return true;
+    if (slot.type == STATE_TABLE && slot.table->pack_entry) return true;
     size_t value_size = value_size_for(slot, item->is_string);
     return item->value_size >= value_size && item->value_size < value_size + POOL_STEP;
 }

@@ -55,7 +55,7 @@ struct state_snapshot {
     struct state *state;
     uint32_t number;
     uint64_t hash;
-    uint64_t sum; /* of the terms of what is written */
+    uint64_t sum; /* of the hashes of what is written */
     struct open_table stack[VALUE_DEPTH_MAX];
     unsigned depth;
     struct state_table *system_root; /* to be written after the root; null: none */
@@ -77,7 +77,7 @@ static bool free_one_kept(struct state_snapshot *snapshot)
 
 /* ---- overlays ---- */
 
-/* Before the first change, while the table is unchanged. */
+/* Call this before the table's first change. */
 static struct overlay *make_overlay(struct state_snapshot *snapshot, struct state_table *table)
 {
     struct overlay *overlay = memory_zero(1, sizeof *overlay);
@@ -120,7 +120,7 @@ static struct state_item *first_saved(const struct overlay *overlay)
 
 /* ---- between steps ---- */
 
-/* A cursor's last key points into the table's item, which may be deleted before the next step: copies it. */
+/* A cursor's last key points into the table's item, which may be deleted before the next step, so it is copied. */
 static void keep_last_keys(struct state_snapshot *snapshot)
 {
     for (unsigned i = 0; i < snapshot->depth; i++) {
@@ -175,8 +175,9 @@ static void close_table(struct state_snapshot *snapshot)
     buffer_deinit(&open->last_bytes);
 }
 
-/* The nearer of the next current key and the next saved one. A saved value replaces the current one. It is removed from
- * the overlay and returned as *item, for the caller to free. NIL: the key did not exist at the beginning. */
+/* Finds the nearer of the next current key and the next saved one. A saved value replaces the current one. It is
+ * removed from the overlay and returned as *item, for the caller to free. NIL: the key did not exist at the
+ * beginning. */
 static bool next_key(struct state_snapshot *snapshot, struct open_table *open, struct state_key *key,
                      struct state_slot *slot, struct state_item **item)
 {
@@ -211,7 +212,7 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open, s
     return true;
 }
 
-/* Takes a view for its packed record. The caller writes or copies that, so the table itself is no longer needed. */
+/* Replaces a view by its packed record. The caller writes or copies that, so the table itself is no longer needed. */
 static void pass_view(const struct state_snapshot *snapshot, struct state_slot *slot)
 {
     if (slot->type != STATE_TABLE || !slot->table->is_view) return;

@@ -1,14 +1,14 @@
 /*
- * The tree and its transactions. Every change to an attached table goes through change(): subtract the hash terms,
- * change the table, add the new terms, and add a record to the journal. A rollback undoes the records in reverse order
- * by the same steps. A record owns the value that its change replaced until the transaction ends.
+ * The tree and its transactions. Every change to an attached table goes through change(): subtract the old value's
+ * hash, change the table, add the new value's hash, and add a record to the undo log. A rollback undoes the records in
+ * reverse order by the same steps. A record owns the value that its change replaced until the transaction ends.
  *
  * A record refers to a string key by the bytes in its item, which lives until the key is deleted, and then in the
- * journal. It refers to an integer key by its number, because integer items come and go with the run.
+ * undo log. It refers to an integer key by its number, because integer items come and go with the run.
  *
  * The record of a change that removes a table from the tree owns that table. Until the transaction ends the table can
- * be read and written as before, through the journal but without hash terms. state_put may put it back, at any place:
- * the record then no longer owns it.
+ * be read and written as before, through the undo log but without affecting the hash. state_put may put it back
+ * anywhere: the record then no longer owns it.
  */
 #include "state/internal.h"
 
@@ -17,7 +17,7 @@
 #include <assert.h>
 #include <string.h>
 
-#define UNDO_RECORDS_KEPT 1024 /* records; a larger journal is freed when its transaction ends */
+#define UNDO_RECORDS_KEPT 1024 /* records; a larger undo log is freed when its transaction ends */
 
 enum record_kind { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_DECIDE, RECORD_ROOT, RECORD_SYSTEM_ROOT };
 
@@ -26,7 +26,7 @@ struct undo_record {
     bool given;                /* the table in `old` is back in the tree, or owned by another record */
     bool returned;             /* PUT: of a table that an earlier record owned */
     bool unfit;                /* PUT: the key's item does not fit the new value */
-    struct state_table *table; /* ROOT, ANNEX: the one before */
+    struct state_table *table; /* ROOT, SYSTEM_ROOT: the previous one */
     struct state_key key;
     struct state_slot old;   /* the replaced or removed value */
     struct state_item *item; /* without a value. REMOVE of a string: the key's; PUT: the one that refit replaced */
@@ -36,8 +36,8 @@ struct undo_record {
 struct state *state_new(void)
 {
     struct state *state = memory_zero(1, sizeof *state);
-    state->notes = memory_zero(1, sizeof *state->notes);
-    state->notes->state = state;
+    state->pack_queue = memory_zero(1, sizeof *state->pack_queue);
+    state->pack_queue->state = state;
     state->root = state_build(true);
     subtree_attach(state, state->root, ROOT_PATH, 1);
     return state;
@@ -50,7 +50,7 @@ void state_free(struct state *state)
     if (state->snapshot) state_snapshot_end(state->snapshot);
     table_free(state->root);
     if (state->system_root) table_free(state->system_root);
-    memory_free(state->notes);
+    memory_free(state->pack_queue);
     memory_free(state->undo_log);
     memory_free(state);
 }
@@ -155,8 +155,8 @@ static struct undo_record *add_record(struct state *state, enum record_kind kind
     return record;
 }
 
-/* The last record owns the table in `slot`. The table stores the record's number, from 1, in `path`, which is not
- * needed while it is out of the tree. */
+/* Makes the last record the owner of the table in `slot`. The table stores the record's number, from 1, in `path`,
+ * which is not needed while it is out of the tree. */
 static void own(struct state *state, const struct state_slot *slot)
 {
     if (slot->type == STATE_TABLE) slot->table->path = state->undo_count;
@@ -410,7 +410,7 @@ void state_begin(struct state *state)
     state->written = state->grown = 0;
 }
 
-/* Items stay in place during a transaction, because cursors and the journal borrow their keys. */
+/* Items stay in place during a transaction, because cursors and the undo log borrow their keys. */
 static void refit(struct undo_record *record)
 {
     struct state_item *item;

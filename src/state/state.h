@@ -119,21 +119,22 @@ uint64_t state_written(const struct state *state);
 /* The tree's size in bytes (README.md compares it with real memory). It depends on the content alone, so it is equal
  * on every node and platform. O(1). */
 uint64_t state_bytes(const struct state *state);
-/* What was added to that since begin, without subtracting removals: the transaction needs this memory until its end. */
+/* What was added to state_bytes since begin, without subtracting removals: the transaction needs this memory until its
+ * end. */
 uint64_t state_grown(const struct state *state);
 /* Returns the records that were read or changed to their compact form, if there are more than `spared`. Invalidates
  * cursors, borrowed strings, and the pointers and tags of tables without a reference. Does nothing in a transaction. */
 void state_pack(struct state *state, size_t spared);
 
 /* ---- reading ---- */
-/* NIL, or null, if there is none. */
+/* These two return NIL or null if the key has no such value. */
 struct state_value state_get(const struct state_table *table, struct state_key key);
 struct state_table *state_get_table(const struct state_table *table, struct state_key key);
 uint64_t state_count(const struct state_table *table); /* all keys; O(1) */
 int64_t state_length(const struct state_table *table); /* the n of 1..n without a gap; O(1) */
 bool state_is_object(const struct state_table *table); /* encodes as a map */
 bool state_is_undecided(const struct state_table *table);
-/* 1 for the root. After removal from the tree: the former depth. 0: never in the tree. */
+/* 1 for the root. After removal from the tree: the depth that it had. 0: never in the tree. */
 unsigned state_depth(const struct state_table *table);
 unsigned state_height(const struct state_table *table); /* levels of tables, itself included */
 /* Returns the table that holds `table`, and the key there. Null: `table` is a root, or this transaction took it out.
@@ -150,19 +151,19 @@ bool state_has_json_duplicate(const struct state_table *table, struct state_key 
  * `table` is in the tree, be one for which state_table_may_return is true. false: it would be nested deeper than
  * VALUE_DEPTH_MAX; nothing was changed, and the caller still owns the table. */
 bool state_put(struct state *state, struct state_table *table, struct state_key key, struct state_value value);
-/* The table at that key; if there is none, puts an empty object there. Null: too deep. */
+/* Returns the table at that key; if there is none, puts an empty object there. Null: it would be too deep. */
 struct state_table *state_make_table(struct state *state, struct state_table *table, struct state_key key);
 /* Turns an undecided table into an array, in a transaction. The table must be, or have been, in the tree. */
 void state_make_array(struct state *state, struct state_table *table);
-bool state_put_root(struct state *state, struct state_table *built);
+bool state_put_root(struct state *state, struct state_table *built); /* takes it; false: too deep, as state_put */
 /* Reorders 1..count (count is at most the length): the element at from[i], counted from 0, moves to i. */
 void state_permute(struct state *state, struct state_table *table, const uint32_t *from, uint32_t count);
 
-/* A table's part of state_bytes, in the tree or being built: without its nested tables, O(1); and with them. */
+/* A table's part of state_bytes: without its nested tables in O(1), or with them. It need not be in the tree. */
 uint64_t state_weight(const struct state_table *table);
 uint64_t state_weight_deep(const struct state_table *table);
 
-/* Tables that are not in the tree yet. Pass each to state_put or to state_discard. */
+/* These make tables that are not in the tree yet. Pass each to state_put or to state_discard. */
 struct state_table *state_build(bool object);
 struct state_table *state_build_undecided(void);                 /* It must stay empty until it is in the tree. */
 struct state_table *state_copy(const struct state_table *table); /* with all its content */
@@ -182,7 +183,7 @@ struct state_table *state_build_record(struct state_field *fields, unsigned coun
 struct state_table *state_table_take(struct state_table *table);
 void state_table_drop(struct state_table *table);
 bool state_table_alive(const struct state_table *table);
-/* This transaction removed the table itself from the tree, not only a table around it: it may be put back. */
+/* Has this transaction removed the table itself from the tree, not only an ancestor? Then it may be put back. */
 bool state_table_may_return(const struct state_table *table);
 /* A number for the user of references; initially 0. */
 uint32_t state_table_tag(const struct state_table *table);
@@ -205,7 +206,7 @@ struct state_cursor {
     struct state_range range;
     struct state_key last; /* the key returned last */
     bool begun, ended;
-    uint32_t revision; /* of the table when the place below was found */
+    uint32_t revision; /* of the table when `leaf` and `at` were found */
     const struct state_node *leaf;
     uint32_t at;
 };

@@ -63,7 +63,7 @@ static bool in_run(const struct state_table *table, struct state_key key)
     return !key.is_string && key.integer >= 1 && key.integer <= (int64_t)table->length;
 }
 
-/* For an item that is already in the tree. */
+/* Adds an item that is already in the B+tree to the hash index. A tree with one leaf needs no index. */
 static void index_item(struct state_table *table, struct state_item *item, uint32_t announced)
 {
     if (table->index) {
@@ -107,7 +107,7 @@ static void append_to_run(struct state_table *table, struct state_slot slot)
     table->array[table->length++] = slot;
 }
 
-/* The next elements may already be in the tree. */
+/* Moves the elements that continue the run from the B+tree into the array. */
 static void extend_run(struct state_table *table, uint64_t *moved)
 {
     while (table->integers) {
@@ -151,7 +151,7 @@ struct state_table *state_build(bool object)
 /* Recursion is bounded by VALUE_DEPTH_MAX. */
 void table_free(struct state_table *table)
 {
-    note_remove(table);
+    pack_queue_remove(table);
     packed_free(table->packed);
     for (uint32_t i = 0; table->array && i < table->length; i++) slot_deinit(&table->array[i]);
     memory_free(table->array);

@@ -5,39 +5,39 @@
  *   a view    a table that holds those bytes. It replaces them in the slot when a caller asks for the value.
  *   expanded  an ordinary table. A view is expanded before its first change.
  *
- * Each table of the tree that may be a record has a note of its place. state_pack works through the notes.
+ * Each table of the tree that may be a record is in the pack queue, with its parent and key. state_pack empties it.
  */
 #include "state/internal.h"
 
 #include <assert.h>
 
-#define WAITING_PACKED 16 /* per call, after a snapshot */
+#define WAITING_PACKED 16 /* tables that waited for a snapshot and are packed in one call */
 
-struct note {
-    struct note *next, **link;
+struct pack_entry {
+    struct pack_entry *next, **link;
     struct state_table *table, *parent;
     struct state_key key; /* a string is borrowed from the parent's item */
     bool waiting;
 };
 
-/* ---- notes ---- */
+/* ---- the pack queue ---- */
 
-static void enlist(struct note *note, bool waiting)
+static void enlist(struct pack_entry *entry, bool waiting)
 {
-    struct notes *notes = note->parent->notes;
-    note->waiting = waiting;
-    note->link = waiting ? &notes->waiting : &notes->fresh;
-    note->next = *note->link;
-    if (note->next) note->next->link = &note->next;
-    *note->link = note;
-    notes->fresh_count += !waiting;
+    struct pack_queue *queue = entry->parent->pack_queue;
+    entry->waiting = waiting;
+    entry->link = waiting ? &queue->waiting : &queue->fresh;
+    entry->next = *entry->link;
+    if (entry->next) entry->next->link = &entry->next;
+    *entry->link = entry;
+    queue->fresh_count += !waiting;
 }
 
-static void delist(struct note *note)
+static void delist(struct pack_entry *entry)
 {
-    *note->link = note->next;
-    if (note->next) note->next->link = note->link;
-    note->table->notes->fresh_count -= !note->waiting;
+    *entry->link = entry->next;
+    if (entry->next) entry->next->link = entry->link;
+    entry->table->pack_queue->fresh_count -= !entry->waiting;
 }
 
 static bool may_be_record(const struct state_table *table)
@@ -46,21 +46,21 @@ static bool may_be_record(const struct state_table *table)
            table->texts <= 2 * PACKED_STRINGS_MAX;
 }
 
-void note_add(struct state_table *parent, struct state_key key, struct state_table *table)
+void pack_queue_add(struct state_table *parent, struct state_key key, struct state_table *table)
 {
-    assert(!table->note && table->status == TABLE_ATTACHED);
+    assert(!table->pack_entry && table->status == TABLE_ATTACHED);
     if (!may_be_record(table)) return;
-    table->note = pool_alloc(sizeof *table->note);
-    *table->note = (struct note){.table = table, .parent = parent, .key = key};
-    enlist(table->note, false);
+    table->pack_entry = pool_alloc(sizeof *table->pack_entry);
+    *table->pack_entry = (struct pack_entry){.table = table, .parent = parent, .key = key};
+    enlist(table->pack_entry, false);
 }
 
-void note_remove(struct state_table *table)
+void pack_queue_remove(struct state_table *table)
 {
-    if (!table->note) return;
-    delist(table->note);
-    pool_free(table->note, sizeof *table->note);
-    table->note = NULL;
+    if (!table->pack_entry) return;
+    delist(table->pack_entry);
+    pool_free(table->pack_entry, sizeof *table->pack_entry);
+    table->pack_entry = NULL;
 }
 
 /* ---- from bytes to a table ---- */
@@ -84,14 +84,14 @@ struct state_table *view_open(const struct state_table *of, struct state_key key
     view->status = parent->status == TABLE_LOOSE ? TABLE_HELD : parent->status;
     if (view->status == TABLE_HELD) return view;
     view->depth = (uint8_t)(parent->depth + 1u);
-    view->notes = parent->notes;
+    view->pack_queue = parent->pack_queue;
     view->parent = parent;
     view->key = item ? item_key(item) : key;
-    struct state_snapshot *snapshot = parent->notes->state->snapshot;
+    struct state_snapshot *snapshot = parent->pack_queue->state->snapshot;
     if (snapshot && !snapshot_needs(snapshot, parent, key)) snapshot_joins(snapshot, view);
     if (view->status != TABLE_ATTACHED) return view;
     view->path = path_of(parent, key);
-    note_add(parent, view->key, view);
+    pack_queue_add(parent, view->key, view);
     return view;
 }
 
@@ -107,12 +107,12 @@ void view_expand(struct state_table *view)
     }
 }
 
-/* ---- and back ---- */
+/* ---- from a table to bytes ---- */
 
 struct state_slot view_close(struct state_table *view)
 {
     struct state_slot slot = {.type = SLOT_PACKED, .packed = view->packed};
-    assert(view->is_view && view->references == 0 && !view->note && !view->overlay);
+    assert(view->is_view && view->references == 0 && !view->pack_entry && !view->overlay);
     pool_free(view, sizeof *view);
     return slot;
 }
@@ -140,16 +140,16 @@ static struct state_slot pack_table(struct state_table *table)
     return (struct state_slot){.type = SLOT_PACKED, .packed = packed};
 }
 
-static void pack(struct state *state, struct note *note)
+static void pack(struct state *state, struct pack_entry *entry)
 {
-    struct state_table *table = note->table, *parent = note->parent;
-    struct state_key key = note->key;
+    struct state_table *table = entry->table, *parent = entry->parent;
+    struct state_key key = entry->key;
     if (state->snapshot && snapshot_refers(state->snapshot, table)) {
-        delist(note);
-        enlist(note, true);
+        delist(entry);
+        enlist(entry, true);
         return;
     }
-    note_remove(table);
+    pack_queue_remove(table);
     struct state_item *item;
     struct state_slot there = table_find(parent, key, &item);
     assert(there.type == STATE_TABLE && there.table == table);
@@ -159,9 +159,9 @@ static void pack(struct state *state, struct note *note)
 
 void state_pack(struct state *state, size_t spared)
 {
-    struct notes *notes = state->notes;
+    struct pack_queue *queue = state->pack_queue;
     if (state->open) return;
-    for (unsigned i = 0; i < WAITING_PACKED && notes->waiting && !state->snapshot; i++) pack(state, notes->waiting);
-    if (notes->fresh_count <= spared) return;
-    while (notes->fresh) pack(state, notes->fresh);
+    for (unsigned i = 0; i < WAITING_PACKED && queue->waiting && !state->snapshot; i++) pack(state, queue->waiting);
+    if (queue->fresh_count <= spared) return;
+    while (queue->fresh) pack(state, queue->fresh);
 }

@@ -18,7 +18,8 @@ void store_keep_snapshot(struct store *store, const struct raft_snapshot_meta *m
     store->durable.snapshot.configuration = slice_of(kept->data, kept->size);
 }
 
-/* One transaction: the new meta and the new base, where given. With replace_log all rows after the base are deleted. */
+/* Stores the new meta and the new base, where given, in one transaction. With replace_log all rows after the base are
+ * deleted. */
 static enum error_code switch_to(struct store *store, const struct raft_snapshot_meta *meta,
                                  const struct raft_log_base *base, bool replace_log, struct error *error)
 {

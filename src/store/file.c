@@ -217,7 +217,7 @@ enum error_code store_file_exists(sqlite3_vfs *vfs, const char *name, bool *exis
     return failure(&(struct store_file){NULL, name}, "cannot be looked up", result, error);
 }
 
-/* Not durable: a file that reappears after a crash is found and deleted again. */
+/* The deletion is not durable: a file that reappears after a crash is found and deleted again. */
 enum error_code store_file_delete(sqlite3_vfs *vfs, const char *name, struct error *error)
 {
     int result = vfs->xDelete(vfs, name, 0);

@@ -1,6 +1,6 @@
 /*
- * The store's files, through SQLite's VFS: what SQLite writes, what the store writes itself (lock, mark), and what it
- * reads before SQLite does (the WAL). So one test VFS sees every call.
+ * The store's files, through SQLite's VFS: what SQLite writes, what the store writes itself (lock, watermark), and what
+ * it reads before SQLite does (the WAL). So one test VFS sees every call.
  */
 #ifndef MOONCLAVE_STORE_FILE_H
 #define MOONCLAVE_STORE_FILE_H
@@ -16,7 +16,7 @@
 #define STORE_REBUILD "remove this node, move its data folder away and let it join again"
 
 /* A VFS cannot list folders, so snapshots have fixed names. One is current, one is being taken, one is being received,
- * and the others may still be in transfer to other nodes. */
+ * and the others may still be on their way to other nodes. */
 #define STORE_SNAPSHOT_SLOTS 8
 
 /* Names are made once and outlive every open file: a VFS keeps pointers to them. */
@@ -38,7 +38,7 @@ struct store_file_number {
 };
 struct store_file_number store_file_number(const char *name);
 
-/* OK, or IO when the folder cannot be resolved. */
+/* Makes the names. Returns OK, or IO when the folder cannot be resolved. */
 enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, const char *folder, struct error *error);
 void store_names_deinit(struct store_names *names);
 /* May this process read and write the files? Otherwise IO, with the reason. Only for the system's own file system. */
@@ -62,7 +62,7 @@ enum error_code store_file_open(struct store_file *file, sqlite3_vfs *vfs, const
                                 struct error *error);
 void store_file_close(struct store_file *file); /* allowed when not open */
 enum error_code store_file_size(struct store_file *file, uint64_t *size, struct error *error);
-/* The size of a file that is not open; 0: empty or missing. */
+/* Gets the size of a file that is not open; 0: empty or missing. */
 enum error_code store_file_measure(sqlite3_vfs *vfs, const char *name, int type, uint64_t *size, struct error *error);
 /* Bytes past the end read as zeros. */
 enum error_code store_file_read(struct store_file *file, uint64_t at, void *data, size_t size, struct error *error);

@@ -10,7 +10,7 @@
  *                                              first configuration: meta.h; the journal's map: journal.h.
  *                                              All six rows are always there
  *
- * Snapshots and the journal are files beside it: snapshot_file.h, journal.h.
+ * Snapshots and the journal are files beside it: snapshot/file.h, journal/journal.h.
  */
 #ifndef MOONCLAVE_STORE_INTERNAL_H
 #define MOONCLAVE_STORE_INTERNAL_H
@@ -30,7 +30,7 @@
 #define STORE_CHECKPOINT_PAGES 1000
 /* store_persist checkpoints by itself at this many times checkpoint_pages. */
 #define STORE_CHECKPOINT_FORCE_FACTOR 4
-/* For an undamaged database that does not match the mark. */
+/* Texts that opening and inspecting share. */
 #define STORE_OLDER     "the file is older than what this node has acknowledged"
 #define STORE_GAP       "missing: the next is %" PRIu64
 #define STORE_OTHER_END "the log does not end where the journal does"
@@ -63,15 +63,14 @@ struct store {
     struct store_names names;
     struct store_file lock_file;
     struct store_file watermark_file;
-    struct store_file_number
-        files[STORE_CHECKED_FILES]; /* when opened: look.c; only for the system's own file system */
+    struct store_file_number files[STORE_CHECKED_FILES]; /* as opened; zero on a test VFS */
     sqlite3 *db;
     sqlite3_stmt *statements[STORE_STATEMENTS];
     struct journal journal;
 
     struct identity identity;
     struct raft_durable durable; /* as found at open */
-    struct raft_durable loaded;  /* the same without the history; base 0: no entry was left out */
+    struct raft_durable loaded;  /* `durable` without the history; base 0: no entry was left out */
     struct raft_term_run *runs;  /* owned, like the next two; durable points to them */
     size_t run_capacity;
     struct store_entries configurations, skips;
@@ -84,7 +83,7 @@ struct store {
     struct store_snapshots *snapshots;
     struct store_watermark watermark; /* as last written; while opening: as found */
     bool watermark_unsynced;          /* it was written after its last sync */
-    bool generation_known;            /* mark.generation is the WAL's */
+    bool generation_known;            /* watermark.generation is the WAL's */
     uint32_t frames;                  /* in the WAL, as SQLite's hook said after the last commit */
     uint32_t checkpoint_pages;
 
@@ -97,9 +96,9 @@ struct store {
 
 /* Breaks the store, except with DISK_FULL. Returns the code, with the text in *error. */
 enum error_code store_fail(struct store *store, const struct error *failure, struct error *error);
-/* The same for SQLite's last error; the text is "FILE: `doing`: what SQLite says". */
+/* Calls store_fail with SQLite's last error; the text is "FILE: `doing`: what SQLite says". */
 enum error_code store_fail_sql(struct store *store, const char *doing, int result, struct error *error);
-/* The same for an entry that cannot be read. */
+/* Calls store_fail for an entry that cannot be read. */
 enum error_code store_fail_entry(struct store *store, raft_index index, const struct error *damage,
                                  struct error *error);
 
@@ -107,7 +106,7 @@ enum error_code store_fail_entry(struct store *store, raft_index index, const st
 
 enum error_code store_take_lock(struct store *store, struct error *error);
 
-/* Opens the database, applies its settings, initialises a blank one, and prepares the statements. */
+/* Opens the database, applies its settings, initialises a new one, and prepares the statements. */
 enum error_code store_schema_open(struct store *store, const struct store_options *options, struct error *error);
 void store_schema_close(struct store *store); /* also drops the rows of `meta` that were read */
 /* Reads and verifies every row; FOREIGN when they are another node's. */
@@ -123,11 +122,11 @@ enum error_code store_read_row(struct store *store, int key, const char *name, s
  * file. */
 enum error_code store_read_meta(struct store *store, enum store_meta_key key, struct store_meta *meta,
                                 struct error *error);
-/* After the commit: the node now starts from this snapshot. Copies its configuration. */
+/* Notes, after the commit, that the node now starts from this snapshot. Copies its configuration. */
 void store_keep_snapshot(struct store *store, const struct raft_snapshot_meta *meta);
 
 struct slice store_column(sqlite3_stmt *row, int column); /* its bytes, valid until the next step */
-/* The first column of the first row. */
+/* Runs `sql`, and reads the first column of the first row. */
 enum error_code store_query_number(struct store *store, const char *sql, int64_t *number, struct error *error);
 
 void store_entries_keep(struct store_entries *entries, const struct raft_entry *entry); /* appends a copy */
@@ -138,14 +137,14 @@ int store_walk_rows(struct store *store, enum store_statement statement, raft_in
 /* Reads the index, term and chain of one entry. Leaves *base unchanged if the log does not hold that entry. */
 enum error_code store_read_base(struct store *store, raft_index index, struct raft_log_base *base, struct error *error);
 
-/* Why the entry cannot follow `before` (null: unknown), or does not match the snapshot's end. Null: no objection. */
+/* Says why the entry cannot follow `before` (null: unknown), or does not match the snapshot's end. Null: it is fine. */
 const char *store_entry_problem(const struct raft_entry *entry, const struct raft_log_base *before,
                                 const struct raft_snapshot_meta *snapshot);
 
 /* Runs and resets a prepared statement that returns no row. Returns SQLite's result, OK when done. */
 int store_run(struct store *store, enum store_statement statement);
 
-/* ---- snapshots (snapshot.c), compaction (compact.c) ---- */
+/* ---- snapshots (snapshot/snapshot.c), compaction (compact.c) ---- */
 
 /* Finds the folder's snapshot files. The one of `meta` must exist and be complete (index 0: none is needed). An
  * unfinished one from a leader is kept; all others are deleted. */
@@ -154,32 +153,30 @@ void store_snapshots_close(struct store_snapshots *snapshots); /* null is allowe
 enum error_code store_find_garbage(struct store *store, struct error *error);
 enum error_code store_trim(struct store *store, struct error *error); /* deletes a few hundred rows */
 
-/* ---- looking (look.c) ---- */
-
-void store_remember_files(struct store *store);
+void store_remember_files(struct store *store); /* for store_check_files (maintenance.c) */
 
 /* ---- committing (persist.c) ---- */
 
-int store_begin(struct store *store);                                  /* SQLite's result, like the next */
-int store_insert(struct store *store, const struct raft_entry *entry); /* one row of the log */
+int store_begin(struct store *store);                                  /* returns SQLite's result */
+int store_insert(struct store *store, const struct raft_entry *entry); /* returns SQLite's result */
 /* Commits and syncs the changes since store_begin if `result`, SQLite's for all of them, is OK. DISK_FULL leaves the
  * store as before store_begin; any other error breaks it. Then update the store's fields and call store_acknowledge. */
 enum error_code store_commit(struct store *store, int result, struct error *error);
-/* Writes and syncs the mark. After a failure, which breaks the store, the commit must not be reported as done. */
+/* Writes and syncs the watermark. After a failure, which breaks the store, the commit must not be reported as done. */
 enum error_code store_acknowledge(struct store *store, struct error *error);
-void store_watermark_commit(struct store *store); /* only writes the mark: for a commit that is not reported */
+void store_watermark_commit(struct store *store); /* writes without a sync: for a commit that is not reported */
 /* Reads the WAL's generation, which changes with the first commit after a checkpoint. CORRUPT: no valid header. */
 enum error_code store_read_generation(struct store *store, struct error *error);
-/* Sets the mark's description of the database from the store's fields. */
+/* Sets the watermark's description of the database from the store's fields. */
 void store_update_watermark(struct store *store);
-/* A hash of the database's content except the entries, which are chained. Never 0. */
+/* Hashes the database's content except the entries, which are chained. Never 0. */
 uint64_t store_fingerprint(struct journal *journal, uint64_t cluster, const struct raft_hard_state *hard_state,
                            struct store_tail tail, const struct raft_snapshot_meta *snapshot, raft_index base);
 void store_checkpoint(struct store *store); /* a failure breaks the store */
 /* SQLite's WAL hook: notes the length after a commit. */
 int store_note_frames(void *context, sqlite3 *db, const char *schema, int frames);
 
-/* ---- inspecting (inspect.c, inspect_check.c) ---- */
+/* ---- inspecting (inspect/) ---- */
 
 struct store_inspection {
     struct store *store; /* opened through the overlay, read-only */
@@ -189,14 +186,14 @@ struct store_inspection {
     uint64_t wal_damaged_at;
     bool wal_stray;                     /* the node does not need it: it must be moved away */
     bool readable;                      /* the database is open and its schema is right */
-    struct error database;              /* why not */
+    struct error database;              /* why it is not readable */
     struct error meta[STORE_META_ROWS]; /* by key; code OK: it is sound */
-    struct error map, journal_end;      /* likewise: the journal's map, and its open segment */
+    struct error map, journal_end;      /* what is wrong with the journal's map and its open segment */
     bool snapshots_opened;
     struct error snapshots; /* why the one that is needed was not found */
 };
 
-/* The opened file of the snapshot that the node starts from. Null if it is missing, with the reason in *error. */
+/* Returns the open file of the snapshot that the node starts from. Null if it is missing, with the reason in *error. */
 struct snapshot_slot *inspect_snapshot_slot(struct store_inspection *inspection, struct error *error);
 
 #endif

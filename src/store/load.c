@@ -228,7 +228,7 @@ enum error_code store_load(struct store *store, const struct store_options *opti
     if (!code) code = load_log(store, options, error);
     if (!code) code = store_find_garbage(store, error);
     if (code) return code;
-    /* Only quick_check reads the free list. Damage is still there at a second look. */
+    /* Only quick_check reads the free list. If a second run succeeds, the first one met a read error, not damage. */
     code = check_structure(store, error);
     if (code != ERROR_CORRUPT || store->failure.code || check_structure(store, NULL)) return code;
     return refuse(store, ERROR_IO, "a page could not be read: check the system log, then start the node again", error);

@@ -1,5 +1,5 @@
 /*
- * Periodic work of a running store, besides its writes.
+ * Periodic work of a running store, besides its writes: deferred work, and checking its files.
  *
  * A deleted file, or one moved with its folder, still accepts writes and syncs, but all of that is lost with the
  * process. So the names must still lead to the open files.

@@ -6,7 +6,7 @@
  *   hard state  u8 format level, u8 vote size, vote, u64 term, u64 promise in us, u64 checksum
  *   snapshot    raft/snapshot_meta.h, u64 checksum
  *   base        u8 format level, u8 0, u64 index, u64 term, u64 chain, u64 checksum
- *   first       the first configuration (raft/configuration.h; nothing while blank), u64 checksum
+ *   first       the first configuration (raft/configuration.h; empty while uninitialized), u64 checksum
  */
 #ifndef MOONCLAVE_STORE_META_H
 #define MOONCLAVE_STORE_META_H
@@ -15,7 +15,7 @@
 #include "base/types/identity.h"
 #include "raft/types.h"
 
-/* Frozen numbers. */
+/* These numbers are stored, and must not change. */
 enum store_meta_key {
     STORE_META_IDENTITY = 1,
     STORE_META_HARD_STATE = 2,

@@ -1,5 +1,5 @@
 /*
- * Writing: any number of raft_persist in one transaction, unless the journal takes them (journal_append.c).
+ * Writing: any number of raft_persist in one transaction, unless the journal takes them (journal/append.c).
  *
  * A vote becomes durable with the one COMMIT of the store_persist that carries it, together with every entry of that
  * call. After "disk full" nothing was written: frames go to the WAL only at COMMIT, and SQLite rolls the transaction
@@ -237,9 +237,9 @@ int store_note_frames(void *context, sqlite3 *db, const char *schema, int frames
     return SQLITE_OK;
 }
 
-/* ---- the mark ---- */
+/* ---- the watermark ---- */
 
-/* On a full file system that copies on write, the mark stays old. Any other failure breaks the store. */
+/* On a full file system that copies on write, the watermark stays old. Any other failure breaks the store. */
 static void write_watermark(struct store *store)
 {
     struct error failure;
@@ -268,7 +268,8 @@ void store_watermark_commit(struct store *store)
         write_watermark(store);
 }
 
-/* No later commit in the WAL may ever prove this one (walscan.h). So the mark must, even after a power loss. */
+/* A later commit would prove that this one was acknowledged (walscan.h), but none may follow. So the watermark is
+ * synced: it must prove that even after a power loss. */
 enum error_code store_acknowledge(struct store *store, struct error *error)
 {
     store_watermark_commit(store);

@@ -1,7 +1,7 @@
 /*
  * The database file: its settings, its creation, and the checks that it is a Moonclave store.
  *
- * A blank file is initialised (tables, first rows, magic) in one transaction with a rollback journal, synced with its
+ * An empty file is initialised (tables, first rows, magic) in one transaction with a rollback journal, synced with its
  * folder (synchronous=EXTRA), before it enters WAL mode. Afterwards it uses WAL and synchronous=FULL.
  */
 #include "store/internal.h"
@@ -54,8 +54,9 @@ struct slice store_column(sqlite3_stmt *row, int column)
 
 /* ---- making and checking ---- */
 
-/* Exclusive: the WAL's index stays in memory, and no other connection is possible. No cache spill: frames are written
- * only at commit, so a transaction that fails earlier has written nothing. Only our own checkpoints (persist.c). */
+/* With exclusive locking the WAL's index stays in memory, and no other connection is possible. Without cache spill,
+ * frames are written only at commit, so a transaction that fails earlier has written nothing. The WAL hook turns
+ * SQLite's automatic checkpoints off (maintenance.c). */
 static enum error_code connect(struct store *store, struct error *error)
 {
     int flags = SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE | SQLITE_OPEN_NOMUTEX | SQLITE_OPEN_PRIVATECACHE;
@@ -123,7 +124,7 @@ static enum error_code check_magic(struct store *store, struct error *error)
     return format_check((uint64_t)format, store->names.database, error);
 }
 
-/* Compared exactly: a damaged schema could still parse, and mean something else. */
+/* The schema's text is compared exactly: a damaged schema could still parse, and mean something else. */
 static enum error_code check_schema(struct store *store, struct error *error)
 {
     sqlite3_stmt *statement = NULL;

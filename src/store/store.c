@@ -2,15 +2,15 @@
  * Opening, closing and failing: a failed store stays failed.
  *
  * A commit is durable when SQLite's COMMIT returns: it has written the transaction's frames to the WAL and synced it
- * (synchronous=FULL); then the mark is synced, then the caller is told. A crash in between leaves a transaction that
- * was never reported: if complete in the WAL it counts, if torn it never happened. The order at open:
+ * (synchronous=FULL); then the watermark is synced, then the caller is told. A crash in between leaves a transaction
+ * that was never reported: if complete in the WAL it counts, if torn it never happened. The order at open:
  *
  *   1. the lock, so that no other process writes
- *   2. the mark and the WAL, before SQLite sees them (walscan.h)
+ *   2. the watermark and the WAL, before SQLite sees them (walscan.h)
  *   3. SQLite, its settings, the schema (schema.c)
  *   4. the owner, then every row and every entry of the journal (load.c)
- *   5. whether the mark agrees: one file may be older than the others
- *   6. the snapshots' files (snapshot.c)
+ *   5. whether the watermark agrees: one file may be older than the others
+ *   6. the snapshots' files (snapshot/snapshot.c)
  */
 #include "store/internal.h"
 
@@ -70,7 +70,7 @@ static enum error_code check_before_sqlite(struct store *store, struct error *er
         return refuse_missing(store->names.database, "the database is missing or empty", error);
     if (!wal && store->watermark.frames && !store->watermark.stopped)
         return refuse_missing(store->names.wal, "the WAL is missing or empty", error);
-    if (!database) { /* a new folder: the mark comes first, so that a database without one has lost it */
+    if (!database) { /* a new folder: the watermark comes first, so that a database without one has lost it */
         store->watermark = (struct store_watermark){0};
         return store_watermark_save(&store->watermark_file, &store->watermark, error);
     }
@@ -78,7 +78,7 @@ static enum error_code check_before_sqlite(struct store *store, struct error *er
     return wal ? scan_wal(store, error) : ERROR_OK;
 }
 
-/* The mark keeps what was dropped until the log has reached that position again. */
+/* The watermark keeps what was dropped until the log has reached that position again. */
 static void note_dropped(struct store *store)
 {
     struct raft_durable *durable = &store->durable;
@@ -93,7 +93,8 @@ static void note_dropped(struct store *store)
     durable->dropped = watermark->dropped;
 }
 
-/* From here on the mark is a running node's, and durable: after a power loss no mark of an earlier run can return. */
+/* From here on the watermark is a running node's, and durable: after a power loss no watermark of an earlier run can
+ * return. */
 static enum error_code check_watermark(struct store *store, struct error *error)
 {
     struct store_watermark *watermark = &store->watermark, stored = *watermark;
@@ -137,7 +138,7 @@ static enum error_code open_parts(struct store *store, const struct store_option
     return store_snapshots_open(store, options, error);
 }
 
-/* Opened as a database, the only file type that a VFS locks. */
+/* The lock file is opened as a database, the only file type that a VFS locks. */
 enum error_code store_take_lock(struct store *store, struct error *error)
 {
     enum error_code code =
@@ -148,7 +149,7 @@ enum error_code store_take_lock(struct store *store, struct error *error)
 /* ---- closing ---- */
 
 /* Moves everything into the database file and empties the WAL, so that a damaged WAL cannot bring old pages back.
- * Before that the mark says so, durably. A failure here loses nothing: the next open finds the WAL unchanged. */
+ * Before that the watermark says so, durably. A failure here loses nothing: the next open finds the WAL unchanged. */
 static void close_cleanly(struct store *store)
 {
     journal_stop(store);
@@ -182,8 +183,9 @@ enum error_code store_open(const struct store_options *options, struct store **o
         *out = store;
         return ERROR_OK;
     }
-    bool unadvised = store->failure.code == ERROR_CORRUPT && !strstr(failure.text, STORE_REBUILD); /* SQLite's */
-    store->failure = failure; /* closing then writes nothing */
+    bool unadvised =
+        store->failure.code == ERROR_CORRUPT && !strstr(failure.text, STORE_REBUILD); /* SQLite's texts lack it */
+    store->failure = failure;                                                         /* closing then writes nothing */
     store_close(store);
     return error_set(error, code, "%s%s", failure.text, unadvised ? ": " STORE_REBUILD : "");
 }

@@ -1,7 +1,7 @@
 /*
  * The disk: the Raft log, the hard state, the identity and the snapshot meta in one SQLite file. All calls are
  * synchronous. One thread at a time uses a store; the node has a thread for it. Each file has exactly one connection.
- * Snapshots are separate files: snapshot.h. Under load, plain appends go to a journal beside the database: journal.h.
+ * Snapshots are separate files (snapshot/). Under load, plain appends go to a journal beside the database (journal/).
  *
  * Durability: store_persist returns OK only after the batch or transaction that holds everything given is synced (WAL,
  * synchronous=FULL, EXTRA where the first use creates the file). After DISK_FULL nothing was done, and the store is
@@ -21,7 +21,7 @@ struct store_options {
     const char *folder;           /* the data folder; created if missing, like its parent */
     const char *vfs;              /* SQLite VFS name; null: the default one */
     const char *id;               /* FOREIGN if the folder belongs to another node; null: any */
-    uint64_t incarnation;         /* drawn by the caller; used only when the folder is blank */
+    uint64_t incarnation;         /* drawn by the caller; used only for a new folder */
     uint32_t page_size;           /* of a new file; 0: 4096. The specs shrink this and the next */
     uint32_t checkpoint_pages;    /* the WAL's length at which store_maintain checkpoints; 0: 1000 */
     uint32_t snapshot_block;      /* bytes under one checksum in a new snapshot's file; 0: 65536 */
@@ -38,9 +38,10 @@ struct store_options {
  * data).
  */
 enum error_code store_open(const struct store_options *options, struct store **store, struct error *error);
-/* Null is allowed. Call it on the thread that uses what store_durable returned: blobs are not counted atomically. */
+/* Closes the store; null is allowed. Call it on the thread that uses what store_durable returned: blobs are not counted
+ * atomically. */
 void store_close(struct store *store);
-/* OK, or the failure that broke the store earlier. */
+/* Returns OK, or the failure that broke the store earlier. */
 enum error_code store_check(const struct store *store, struct error *error);
 /* Can other users of this machine read the database in this folder? Only for the system's own file system. */
 bool store_is_exposed(const char *folder);
@@ -50,10 +51,10 @@ const struct raft_durable *store_durable(const struct store *store);
 /* The entry before the first one that store_read finds. With history it may be before the base of store_durable. */
 raft_index store_base(const struct store *store);
 const struct identity *store_identity(const struct store *store); /* kept current */
-/* The configuration given to store_bootstrap, as found at open: the cluster's id is its hash. Empty in a blank node. */
+/* The configuration given to store_bootstrap, as found at open: the cluster's id is its hash. Empty before that. */
 struct slice store_first_configuration(const struct store *store);
 
-/* Makes a blank node a member: the first configuration at index 0 and the cluster's id, in one transaction. */
+/* Makes an uninitialized node a member: the first configuration at index 0 and the cluster's id, in one transaction. */
 enum error_code store_bootstrap(struct store *store, struct slice configuration, uint64_t cluster, struct error *error);
 
 /* Carries out the writes given, in order: all of them or none. */

@@ -28,8 +28,8 @@
  *
  * and a torn or refused write cannot look like that. "Continues" means: its own checksum agrees with that frame's
  * stored checksum, or with the checksum that frame should have had (SQLite's sum can be run backwards). The last
- * transaction has no successor; the mark covers it (mark.h). If the mark is lost, a transaction that is not whole is
- * refused, because it may hold a vote.
+ * transaction has no successor; the watermark covers it (watermark.h). If the watermark is lost, a transaction that is
+ * not whole is refused, because it may hold a vote.
  */
 #ifndef MOONCLAVE_STORE_WALSCAN_H
 #define MOONCLAVE_STORE_WALSCAN_H
@@ -49,14 +49,14 @@ struct store_walscan {
 enum error_code store_walscan(struct store_file *wal, const struct store_watermark *watermark,
                               struct store_walscan *scan, struct error *error);
 
-/* Rewrites the committed frames that the mark does not cover, unchanged, and syncs. They may be only in the page cache:
- * the process that wrote them was killed before its sync, or its sync failed, after which the cache considers them
- * clean. From now on they are reported as durable, so they must be. */
+/* Rewrites the committed frames that the watermark does not cover, unchanged, and syncs. They may be only in the page
+ * cache: the process that wrote them was killed before its sync, or its sync failed, after which the cache considers
+ * them clean. From now on they are reported as durable, so they must be. */
 enum error_code store_wal_adopt(struct store_file *wal, const struct store_walscan *scan,
                                 const struct store_watermark *watermark, struct error *error);
 
-/* Does the WAL hold exactly what the mark covers? Then the database must match the mark. A WAL without committed frames
- * does not count: it may have been restarted after a checkpoint that the mark does not know. */
+/* Does the WAL hold exactly what the watermark covers? Then the database must match the watermark. A WAL without
+ * committed frames does not count: it may have been restarted after a checkpoint that the watermark does not know. */
 bool store_wal_matches_watermark(const struct store_walscan *scan, const struct store_watermark *watermark);
 
 /* Reads the generation from a WAL's header; false: the header is not valid. */

@@ -1,4 +1,4 @@
-/* The mark's bytes: mark.h. They are less than a sector and overwritten in place: a disk writes all or none. */
+/* Encodes and decodes the watermark. Its bytes are less than a sector, so a disk overwrites all of them or none. */
 #include "store/watermark.h"
 
 #include "base/buffer.h"

@@ -1,27 +1,27 @@
 /*
- * The mark: a small file that says how much of the WAL and of the journal has been acknowledged, and what the database
- * then holds.
+ * The watermark: a small file that says how much of the WAL and of the journal has been acknowledged, and what the
+ * database then holds.
  *
- * A torn last write and a damaged last write look the same. The mark tells them apart. For a transaction it is written
- * and synced after the commit and before the commit is reported. For the journal's batches it is synced twice a second
- * (store_sync_watermark). So after a power loss it may be older than the journal, but never newer.
+ * A torn last write and a damaged last write look the same. The watermark tells them apart. For a transaction it is
+ * written and synced after the commit and before the commit is reported. For the journal's batches it is synced twice a
+ * second (store_sync_watermark). So after a power loss it may be older than the journal, but never newer.
  *
  * Bytes, little-endian:
  *
  *    0  u32  "mcA1"                    24  u64  committed index
  *    4  u32  the WAL's sequence        32  u64  the log's last index
- *    8  u32  its salt 1                40  u64  print of what the database holds (store_fingerprint); 0: not known
+ *    8  u32  its salt 1                40  u64  fingerprint of the database (store_fingerprint); 0: not known
  *   12  u32  its salt 2                48  u64  term of the last dropped entry
  *   16  u32  frames                    56  u64  index of the last dropped entry
  *   20  u32  1: stopped                64  u64  XXH3(bytes 0..63)
  *
- * The journal's seal may follow at 72 (journal_format.c).
+ * The journal's seal may follow at 72 (journal/format.c).
  *
  * A node that stops copies the WAL into the database file, records that here (stopped; synced), and then empties the
  * WAL, which is not needed from then on.
  *
- * The mark is created before the database. If it is missing or damaged later, nothing confirms the end of the log. The
- * store opens, and reports that it may have dropped an unknown number of entries (raft_durable.dropped).
+ * The watermark is created before the database. If it is missing or damaged later, nothing confirms the end of the log.
+ * The store opens, and reports that it may have dropped an unknown number of entries (raft_durable.dropped).
  */
 #ifndef MOONCLAVE_STORE_WATERMARK_H
 #define MOONCLAVE_STORE_WATERMARK_H

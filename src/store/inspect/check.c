@@ -1,5 +1,5 @@
 /*
- * Reports each error in a folder as one finding: inspect.h. The order is that of store_open: the mark and the WAL
+ * Reports each error in a folder as one finding: inspect.h. The order is that of store_open: the watermark and the WAL
  * before SQLite is trusted, then the rows, the file's structure, and the snapshot.
  */
 #include "store/internal.h"
@@ -16,7 +16,7 @@ struct check {
     struct store_inspection *inspection;
     const struct store_inspector *inspector;
     size_t found;
-    uint64_t done;      /* bytes looked at, about */
+    uint64_t done;      /* bytes checked, approximately */
     uint64_t row_bytes; /* of rows: they make up almost all of a database */
 
     /* the log */
@@ -206,7 +206,7 @@ static void check_snapshot(struct check *check)
 
 /* ---- all of it ---- */
 
-/* A batch that the next start will drop, or that an earlier start has dropped and no leader has replaced yet. */
+/* Reports a batch that the next start will drop, or that an earlier start dropped and no leader has replaced. */
 static void check_dropped(struct check *check)
 {
     struct store *store = check->inspection->store;

@@ -1,4 +1,4 @@
-/* Copying a stopped node's folder: copy.h. The copy gets its final name once it is complete. An interrupted copy keeps
+/* Copies a stopped node's folder (store.h). The copy gets its final name once it is complete. An interrupted copy keeps
  * the name FOLDER.before-recovery.partial, and the next run deletes it. */
 #include "store/store.h"
 
@@ -20,7 +20,7 @@ static enum error_code failed(const char *what, const char *name, struct error *
     return error_set(error, code, "%s: %s: %s", name, what, strerror(errno));
 }
 
-/* The copy contains no folders. */
+/* Deletes a copy, which contains no folders. */
 static void remove_copy(const char *path)
 {
     DIR *files = opendir(path);
@@ -63,7 +63,7 @@ static enum error_code copy_file(int from_folder, int to_folder, const char *nam
     return code;
 }
 
-/* Except the lock file: it is empty, and closing any descriptor of it would release the lock. */
+/* The lock file is not copied: it is empty, and closing any descriptor of it would release the lock. */
 static enum error_code copy_files(const char *from, const char *to, struct error *error)
 {
     struct stat info;

@@ -1,4 +1,4 @@
-/* Opening a folder for inspection, and reading what it holds: inspect.h. inspect_check.c reports the damage. */
+/* Opening a folder for inspection, and reading what it holds: inspect.h. check.c reports the damage. */
 #include "store/internal.h"
 
 #include "base/memory.h"

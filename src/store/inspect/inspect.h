@@ -14,7 +14,7 @@
 
 struct store_inspection;
 
-/* The parts that may be damaged. One row each: name, and text. A node starts despite MARK and DROPPED. */
+/* The parts that may be damaged. One row each: name, and text. A node starts despite WATERMARK and DROPPED. */
 #define STORE_PART_TABLE(X) \
     X(DATABASE, "database") \
     X(WAL, "wal") \
@@ -62,7 +62,7 @@ struct store_overview {
 enum error_code store_inspect_open(const char *folder, struct store_inspection **inspection, struct error *error);
 void store_inspect_close(struct store_inspection *inspection); /* null is allowed */
 
-/* Valid after opening, and complete after store_inspect_check. */
+/* Returns the overview, which is valid after opening, and complete after store_inspect_check. */
 const struct store_overview *store_inspect_overview(const struct store_inspection *inspection);
 
 /* Receives findings and progress. Each function may be null. */
@@ -85,9 +85,9 @@ typedef bool store_inspect_row(void *context, raft_index index, const struct raf
 enum error_code store_inspect_rows(struct store_inspection *inspection, raft_index first, raft_index last,
                                    bool descending, store_inspect_row *row, void *context, struct error *error);
 
-/* The oldest snapshot that the log continues. */
+/* Returns the oldest snapshot that the log continues. It is borrowed from the inspection. */
 const struct raft_snapshot_meta *store_inspect_oldest(struct store_inspection *inspection);
-/* Reads that or the node's snapshot, in checked pieces, until `take` returns false. NOT_FOUND: none; CORRUPT. */
+/* Reads the oldest or the current snapshot in verified pieces, until `take` returns false. NOT_FOUND, CORRUPT. */
 enum error_code store_inspect_snapshot(struct store_inspection *inspection, bool oldest,
                                        bool (*take)(void *context, struct slice bytes), void *context,
                                        struct error *error);

@@ -5,8 +5,8 @@
 
 #include <assert.h>
 
-/* The bytes of the entries; 0: these writes are not a plain append. A configuration is not one: a node that has dropped
- * its last batch must still know who the voters are. */
+/* Returns the bytes of the entries, or 0 if these writes are not a plain append. A configuration is not one: a node
+ * that has dropped its last batch must still know who the voters are. */
 static uint64_t plain_bytes(const struct raft_persist *const *writes, size_t count)
 {
     uint64_t bytes = 0;
@@ -34,7 +34,7 @@ struct encoded {
     struct slice bytes; /* in the writer's memory */
 };
 
-/* false: an entry does not continue the log. That is left to the transaction, which says so. */
+/* Returns false if an entry does not continue the log. The transaction then reports that. */
 static bool encode(struct store *store, const struct raft_persist *const *writes, size_t count, uint64_t bytes,
                    struct encoded *encoded)
 {
@@ -81,8 +81,8 @@ static void extend_log(struct store *store, const struct encoded *encoded)
     store->counters.commits++;
 }
 
-/* A file system that copies on write may have no room even here. Then a transaction closes the segment before the
- * batch. But if the batch can be read, it is the sync that has failed. `reason` is the write's errno. */
+/* A file system that copies on write may have no space even in a prepared file. Then a transaction closes the segment
+ * before the batch. But if the batch can be read, it is the sync that has failed. `reason` is the write's errno. */
 static enum error_code give_up_segment(struct store *store, const struct journal_batch *batch, int reason,
                                        struct error *error)
 {
@@ -110,6 +110,7 @@ enum error_code journal_persist(struct store *store, const struct raft_persist *
     *done = true;
     extend_log(store, &encoded);
     journal_seal(store);
-    /* The mark covers a segment's first batch at once, so a segment that has lost everything never passes as new. */
+    /* The watermark covers a segment's first batch at once, so a segment that has lost everything never passes as
+     * new. */
     return encoded.batch.offset == 0 ? store_acknowledge(store, error) : ERROR_OK;
 }

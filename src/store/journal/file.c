@@ -1,6 +1,6 @@
 /*
  * The journal's files. SQLite's VFS knows neither O_DIRECT nor O_DSYNC, so the system's own file system is called
- * directly. With any other VFS (the lossy disk, the overlay) a write is a write and a sync.
+ * directly. With any other VFS (the lossy disk, the overlay) each write is followed by a sync.
  */
 #include "store/internal.h"
 

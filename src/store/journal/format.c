@@ -18,8 +18,8 @@
  *    0  u64  salt     16  u64  last    28  u32  size     36  u32  end        44  u32  bytes
  *    8  u64  first    24  u32  slot    32  u32  start    40  u32  entries
  *
- * The seal, in the mark's file, says up to where the open segment is acknowledged: u32 offset, u32 the lower half of
- * XXH3(salt, offset). It is one word, so that a killed process never leaves half of it.
+ * The seal, in the watermark's file, says up to where the open segment is acknowledged: u32 offset, u32 the lower half
+ * of XXH3(salt, offset). It is one word, so that a killed process never leaves half of it.
  */
 #include "store/journal/journal.h"
 

@@ -1,6 +1,6 @@
 /*
- * The life of a segment: its file is prepared, it is opened and closed, and its entries are dropped after a snapshot or
- * moved into the database. Sizes are fractions of the largest segment, so that specs shrink all of them at once.
+ * The stages of a segment: its file is prepared, it is opened and closed, and its entries are dropped after a snapshot
+ * or moved into the database. Sizes are fractions of the largest segment, so that specs shrink all of them at once.
  */
 #include "store/internal.h"
 
@@ -11,7 +11,7 @@
 
 #define SMALLEST_PART    64  /* 256 KiB: the first segment */
 #define STEP_PART        16  /* 1 MiB: prepared at a time */
-#define GENTLE_PART      512 /* 32 KiB: the same under light load */
+#define GENTLE_PART      512 /* 32 KiB: prepared at a time under light load */
 #define MOVE_PART        128 /* 128 KiB of entries: moved at a time */
 #define STOP_PART        4   /* 4 MiB of entries: a journal up to this is emptied at a clean stop */
 #define SLACK_TIMES      4   /* 64 MiB: closed segments may take this, and twice the bytes of their entries */
@@ -84,7 +84,7 @@ static uint64_t used_slots(const struct journal *journal)
     return used;
 }
 
-/* The unused slot with the largest file; JOURNAL_SLOTS: all are in use. */
+/* Returns the unused slot with the largest file; JOURNAL_SLOTS: all are in use. */
 static uint32_t spare_slot(const struct journal *journal)
 {
     uint64_t used = used_slots(journal);
@@ -96,7 +96,7 @@ static uint32_t spare_slot(const struct journal *journal)
     return best;
 }
 
-/* Whole blocks, from a part of the largest segment to all of it. */
+/* Clamps `bytes` between 1/part of the largest segment and all of it, and rounds up to whole blocks. */
 static uint32_t bounded(const struct journal *journal, uint64_t bytes, uint32_t part)
 {
     if (bytes < journal->segment_bytes / part) bytes = journal->segment_bytes / part;
@@ -104,8 +104,8 @@ static uint32_t bounded(const struct journal *journal, uint64_t bytes, uint32_t 
     return (uint32_t)(bytes + journal->block - 1) / journal->block * journal->block;
 }
 
-/* Segments double as long as they fill before a snapshot reaches them. An append waits on the device for a step of
- * preparing. So steps are short while batches are mostly padding, although short steps cost more in all. */
+/* Segments double as long as they fill before a snapshot reaches them. An append waits for the device while a piece
+ * of the next file is prepared. So the pieces are small under light load, although small pieces cost more in total. */
 static void plan(struct journal *journal, uint64_t size)
 {
     const struct journal_writer *writer = &journal->writer;
@@ -160,7 +160,7 @@ enum error_code journal_free_space(struct store *store, struct error *error)
     return journal_delete_unused(store, error);
 }
 
-/* A disk that padding has filled would stay full: moving entries and taking a snapshot both need room first. */
+/* A disk that padding has filled would stay full: moving entries and taking a snapshot both need space first. */
 void journal_check_space(struct store *store)
 {
     struct journal *journal = &store->journal;
@@ -200,13 +200,14 @@ enum error_code journal_delete_unused(struct store *store, struct error *error)
 
 /* ---- moving entries into the database ---- */
 
-/* An estimate, from the mean size of the segment's entries. */
+/* Estimates the bytes of the entries that still count, from the mean size of the segment's entries. */
 static uint64_t live_bytes(const struct journal_segment *segment)
 {
     return segment->entries ? (segment->last + 1 - segment->first) * segment->bytes / segment->entries : 0;
 }
 
-/* The closed segment that is cheapest to empty, if slots run out or the journal is mostly padding. Otherwise -1. */
+/* Returns the closed segment that is cheapest to empty, if slots run out or the journal is mostly padding. Otherwise
+ * -1. */
 static int segment_to_move(const struct journal *journal)
 {
     const struct journal_map *map = &journal->map;
@@ -243,7 +244,7 @@ static bool move_entry(void *context, raft_index index, const struct raft_entry 
     return move->result == SQLITE_OK && move->bytes_left > 0;
 }
 
-/* Ends a transaction by moving about so many bytes from the segments `from` up to `to`. A full disk is no error. */
+/* Ends a transaction by moving about bytes_left from the segments `from` up to `to`. A full disk is not an error. */
 static enum error_code move_and_commit(struct move *move, size_t from, size_t to, struct error *error)
 {
     struct store *store = move->store;

@@ -52,7 +52,7 @@ struct journal_seek_point {
 };
 
 struct journal_slot {
-    const char *name; /* made on first use, like `stops` */
+    const char *name; /* made on first use, like the seek points */
     struct journal_seek_point *seek_points;
     uint32_t size; /* written and synced; 0: there is no file */
     struct store_file_number number;
@@ -74,7 +74,7 @@ struct journal_writer {
 
 struct journal {
     bool system;   /* the system's own file system */
-    bool buffered; /* which has refused O_DIRECT */
+    bool buffered; /* that file system has refused O_DIRECT */
     uint32_t block, segment_bytes, after_bytes;
     struct journal_map map, before; /* before: when the transaction began */
     struct journal_slot slots[JOURNAL_SLOTS];
@@ -92,7 +92,7 @@ struct journal {
     } window; /* the bytes last read */
 };
 
-/* ---- bytes (journal_format.c) ---- */
+/* ---- bytes (format.c) ---- */
 
 uint64_t journal_batch_size(uint64_t entry_bytes, uint32_t block);
 /* Fills in everything around the entries, which are at `bytes` + JOURNAL_HEAD_SIZE. */
@@ -106,11 +106,11 @@ bool journal_map_decode(struct slice bytes, struct journal_map *map);
 uint64_t journal_seal_encode(const struct journal_segment *segment); /* its bytes, in the order of the file */
 uint32_t journal_seal_decode(const uint8_t *bytes, uint64_t salt);   /* 0: damaged, or another segment's */
 
-/* ---- files (journal_file.c). Errors name the file, and do not break the store ---- */
+/* ---- files (file.c). Errors name the file, and do not break the store ---- */
 
 struct journal_slot *journal_slot(struct store *store, uint32_t slot);
-uint8_t *journal_aligned(struct buffer *memory, size_t size); /* empties it; the room begins at memory->size */
-/* For writing the file is created if it is new. CORRUPT: a file for reading is missing. */
+uint8_t *journal_aligned(struct buffer *memory, size_t size); /* empties it; returns aligned space at memory->size */
+/* Opens a slot's file. A new file is created for writing. CORRUPT: a file for reading is missing. */
 enum error_code journal_file_open(struct store *store, uint32_t slot, bool writing, struct journal_file *file,
                                   struct error *error);
 void journal_file_close(struct journal_file *file); /* allowed when not open */
@@ -125,11 +125,11 @@ enum error_code journal_file_adopt(struct store *store, uint32_t slot, uint32_t 
                                    struct error *error);
 enum error_code journal_file_grow(struct store *store, uint32_t slot, uint32_t size, struct error *error);
 enum error_code journal_file_delete(struct store *store, uint32_t slot, struct error *error);
-/* Records the open segment's end in the mark, without a sync. A failure breaks the store. */
+/* Records the open segment's end in the watermark, without a sync. A failure breaks the store. */
 void journal_seal(struct store *store);
 void journal_deinit(struct journal *journal);
 
-/* ---- reading (journal_read.c) ---- */
+/* ---- reading (read.c) ---- */
 
 /* A run of indexes that are all in one segment, or (null) all rows. */
 struct journal_span {
@@ -141,22 +141,23 @@ struct journal_span journal_span(struct store *store, raft_index index); /* the 
 void journal_add_seek_point(struct journal_segment *segment, struct journal_seek_point *seek_points,
                             const struct journal_batch *batch);
 uint32_t journal_seek(struct store *store, const struct journal_segment *segment, raft_index index);
-/* As store_inspect_rows, ascending, within one segment. An unreadable file is damage too. false: `row` said so. */
+/* Visits entries of one segment in ascending order, as store_inspect_rows does. An unreadable file counts as damage.
+ * Returns false if `row` did. */
 bool journal_walk(struct store *store, struct journal_segment *segment, raft_index first, raft_index last,
                   store_inspect_row *row, void *context);
 /* Reads the map. The text of an error names the row, not the file. */
 enum error_code journal_load_map(struct store *store, struct error *error);
-/* Finds where the open segment ends, if there is one, and notes a dropped batch in the mark's fields. The text of an
- * error does not name the file. */
+/* Finds where the open segment ends, if there is one, and notes a dropped batch in the watermark's fields. The text of
+ * an error does not name the file. */
 enum error_code journal_find_end(struct store *store, struct error *error);
 /* Makes what journal_find_end has found durable. */
 enum error_code journal_adopt(struct store *store, struct error *error);
 /* Can this batch of the open segment be read, although its write has failed? True, too, if that cannot be told. */
 bool journal_has_failed_batch(struct store *store, const struct journal_batch *batch);
 
-/* ---- appending (journal_append.c) ---- */
+/* ---- appending (append.c) ---- */
 
-/* OK without *done: these writes need a transaction. */
+/* Appends the writes as one batch, and sets *done. OK without *done means that the writes need a transaction. */
 enum error_code journal_persist(struct store *store, const struct raft_persist *const *writes, size_t count, bool *done,
                                 struct error *error);
 
@@ -164,7 +165,7 @@ enum error_code journal_persist(struct store *store, const struct raft_persist *
 
 void journal_init(struct journal *journal, const struct store_options *options);
 struct journal_segment *journal_open_segment(struct journal *journal); /* null: none */
-/* These three within a transaction. */
+/* Call the next three within a transaction. */
 void journal_end_at(struct journal *journal, raft_index last);        /* closes the open segment */
 uint64_t journal_begin_at(struct journal *journal, raft_index first); /* returns how many entries it has dropped */
 /* Writes the map's row, and returns SQLite's result. */
@@ -174,9 +175,9 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
 bool journal_is_maintained(const struct journal *journal);
 enum error_code journal_maintain(struct store *store, struct error *error);
 enum error_code journal_delete_unused(struct store *store, struct error *error);
-/* On a full disk the database needs the room more: deletes unused files. The journal starts small again, later. */
+/* Deletes unused files, because on a full disk the database needs the space more. The journal restarts small. */
 enum error_code journal_free_space(struct store *store, struct error *error);
-void journal_check_space(struct store *store); /* on a nearly full disk, has journal_maintain do the same */
+void journal_check_space(struct store *store); /* on a nearly full disk, has journal_maintain delete unused files */
 void journal_stop(struct store *store);        /* at a clean stop */
 
 #endif

@@ -3,8 +3,8 @@
  *
  * A batch is written only after the one before is durable, and nothing is written to a segment after a failure or a
  * restart. So only the last batch that has a head may be torn, and whatever is wrong before it is damage. The seal and
- * the mark cover the last batch too, but after a power loss they may be older than it. A last batch that is not whole
- * and not covered may be torn, or acknowledged and damaged. It is dropped, and the core is told so.
+ * the watermark cover the last batch too, but after a power loss they may be older than it. A last batch that is not
+ * whole and not covered may be torn, or acknowledged and damaged. It is dropped, and the core is told so.
  */
 #include "store/internal.h"
 
@@ -66,7 +66,7 @@ static void keep_error(struct reader *reader, const struct error *error)
     error_set(&reader->error, error->code, "%s", store_text_without(error->text, name));
 }
 
-/* Valid until the next call. Null: reader->error. */
+/* Returns bytes of the segment, valid until the next call; or null, with reader->error set. */
 static const uint8_t *bytes_at(struct reader *reader, uint32_t at, uint32_t size)
 {
     struct journal *journal = &reader->store->journal;
@@ -99,7 +99,7 @@ static bool next_head(struct reader *reader, uint32_t at, struct journal_batch *
     return false;
 }
 
-/* Null: it is torn or damaged, or reader->error. */
+/* Returns the batch's bytes; or null if it is torn or damaged, or if reader->error is set. */
 static const uint8_t *whole_batch(struct reader *reader, const struct journal_batch *batch)
 {
     const uint8_t *bytes = bytes_at(reader, batch->offset, batch->size);
@@ -195,7 +195,7 @@ static struct journal_batch last_head(struct reader *reader, struct journal_segm
     return last;
 }
 
-/* An earlier start may have dropped more. */
+/* Notes a dropped batch in the watermark, unless an earlier start has dropped more. */
 static void drop(struct store *store, const struct journal_batch *batch)
 {
     const struct raft_position end = {batch->last_term, batch->first + batch->entries - 1};

@@ -1,5 +1,5 @@
 /*
- * The format of a snapshot's file, for snapshot.c and snapshot_write.c only. FOLDER/snapshot-N, little-endian:
+ * The format of a snapshot's file, for snapshot.c and inspect/ only. FOLDER/snapshot-N, little-endian:
  *
  *    0  u32  "mcS1"
  *    4  u8   format level
@@ -9,7 +9,7 @@
  *   12  u32  meta size
  *   16  u64  checksum = XXH3(meta, seed XXH3(bytes 0..15))
  *   24  meta: raft/snapshot_meta.h
- *       blocks, each: u64 checksum (raft_chunk_checksum of its place in the data), data; the last one
+ *       blocks, each: u64 checksum (raft_chunk_checksum of its offset in the data), data; the last one
  *       is as long as meta's size leaves it
  *
  * A snapshot taken here gets its head last, when its size is known: without a valid head the file is an orphan. A
@@ -46,7 +46,7 @@ struct snapshot_slot {
 };
 
 struct snapshot_slot *snapshots_from(struct store_snapshots *snapshots, raft_index index); /* store_snapshot_from */
-uint64_t snapshot_block_at(const struct snapshot_slot *slot, uint64_t number);             /* in the file */
+uint64_t snapshot_block_at(const struct snapshot_slot *slot, uint64_t number);             /* its offset in the file */
 /* Replaces the content of `out` by one verified block. The caller may continue after CORRUPT only. */
 enum error_code snapshot_read_block(struct snapshot_slot *slot, uint64_t number, struct buffer *out,
                                     struct error *error);

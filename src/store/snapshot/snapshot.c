@@ -1,4 +1,4 @@
-/* Finding, reading and deleting snapshot files. snapshot_file.h has the format, snapshot_write.c writes them. */
+/* Finding, reading, writing and deleting snapshot files. file.h has the format. */
 #include "store/snapshot/file.h"
 
 #include "base/hash.h"
@@ -111,7 +111,7 @@ static enum error_code take_slot(struct store_snapshots *snapshots, enum snapsho
 {
     struct snapshot_slot *slot = find_slot(snapshots, SLOT_FREE);
     if (!slot) {
-        return error_set(error, ERROR_UNAVAILABLE, "%d snapshots are kept for others: no room for one more",
+        return error_set(error, ERROR_UNAVAILABLE, "%d snapshots are kept for others: no file is free for one more",
                          STORE_SNAPSHOT_SLOTS);
     }
     struct error failure;
@@ -172,7 +172,7 @@ static enum error_code read_head(struct snapshot_slot *slot, enum snapshot_kind 
     return ERROR_OK;
 }
 
-/* The snapshot that the node starts from. Its blocks are verified when they are read. */
+/* Adopts the file if it has the snapshot that the node starts from. Its blocks are verified when they are read. */
 static enum error_code adopt_found(struct store *store, struct snapshot_slot *slot, bool *found, struct error *error)
 {
     uint64_t size;
@@ -185,7 +185,7 @@ static enum error_code adopt_found(struct store *store, struct snapshot_slot *sl
     return ERROR_OK;
 }
 
-/* An older snapshot that the log continues. Only a valid head has given the slot a meta. */
+/* Keeps an older snapshot that the log continues. Only a valid head has given the slot a meta. */
 static void keep_history(struct store *store, struct snapshot_slot *slot)
 {
     uint64_t size;
@@ -214,7 +214,7 @@ static enum error_code scan_slot(struct store *store, struct snapshot_slot *slot
     return ERROR_OK;
 }
 
-/* Only after the node's snapshot was found: otherwise nothing is deleted from a damaged folder. */
+/* This runs only after the node's snapshot was found, so that nothing is deleted from a damaged folder. */
 static enum error_code delete_orphans(struct store_snapshots *snapshots, struct error *error)
 {
     struct snapshot_slot *orphan;
@@ -458,7 +458,7 @@ void store_snapshot_abort(struct store_snapshots *snapshots)
 
 /* ---- received ---- */
 
-/* A snapshot that was received completely, but not installed: continues from there. */
+/* Finds this snapshot if it was received completely but not installed, and makes it the incoming one again. */
 static struct snapshot_slot *complete_of(struct store_snapshots *snapshots, const struct raft_snapshot_meta *meta)
 {
     for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++) {
@@ -502,7 +502,7 @@ enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t
     enum error_code code = check_handle(snapshots, error);
     if (code) return code;
     struct snapshot_slot *slot = find_slot(snapshots, SLOT_INCOMING);
-    if (!slot || !slot->verified) return ERROR_OK; /* no begin before */
+    if (!slot || !slot->verified) return ERROR_OK; /* store_incoming_begin has not succeeded */
     *have = slot->size;
     if (offset != slot->size || bytes.size > slot->meta.size - slot->size) return ERROR_OK;
     struct error failure;

@@ -29,7 +29,7 @@ struct store_snapshots *store_snapshots(struct store *store); /* the store's */
 enum error_code store_snapshot_begin(struct store_snapshots *snapshots, const struct raft_snapshot_meta *meta,
                                      struct error *error);
 enum error_code store_snapshot_write(struct store_snapshots *snapshots, struct slice bytes, struct error *error);
-/* Complete and synced when it returns OK. meta is as at the beginning, with the hashes; its size is set here. */
+/* Completes and syncs the file. `meta` is as at the beginning, but with the hashes; its size is set here. */
 enum error_code store_snapshot_finish(struct store_snapshots *snapshots, struct raft_snapshot_meta *meta,
                                       struct error *error);
 void store_snapshot_abort(struct store_snapshots *snapshots); /* allowed when none is being taken */
@@ -46,12 +46,12 @@ enum error_code store_incoming_begin(struct store_snapshots *snapshots, const st
 /* Bytes that do not continue what was written are dropped; *have is the size written. */
 enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t offset, struct slice bytes,
                                      uint64_t *have, struct error *error);
-/* After the last byte. Complete and synced when it returns OK. */
+/* Call this after the last byte. The file is complete and synced when it returns OK. */
 enum error_code store_incoming_finish(struct store_snapshots *snapshots, struct error *error);
 
 /* ---- reading ---- */
 
-/* The oldest complete snapshot with at least this index, or null. Valid until that snapshot is deleted. */
+/* Returns the oldest complete snapshot with at least this index, or null. Valid until that snapshot is deleted. */
 const struct raft_snapshot_meta *store_snapshot_from(struct store_snapshots *snapshots, raft_index index);
 /* Appends a complete snapshot's verified bytes from offset on, at most max_bytes. NOT_FOUND: no such snapshot. */
 enum error_code store_snapshot_read(struct store_snapshots *snapshots, raft_index index, uint64_t offset,
