@@ -7,7 +7,7 @@ local NAMES = {
   "reads before the first commit of the term",
   "a single server reads at a commit index that a crash forgets",
   "an old acknowledgement confirms a newer read",
-  "the order to campaign comes after the transfer was given up, and breaks the lease",
+  "TimeoutNow comes after the transfer was given up, and breaks the lease",
   "lease reads during a transfer",
   "a term bump between reading the term and appending",
   "the transfer outlives the leader's step-down",

@@ -100,7 +100,7 @@ local function begin(seed)
   local rates = {}
   for _, id in ipairs(IDS) do rates[id] = 1 + (math.random() - 0.5) * 0.08 end -- within 40,000 ppm of true
   local c = Cluster.new { ids = IDS, seed = seed * 1000, rates = seed % 2 == 0 and rates or nil,
-    members = { "n1", "n2", "n3" }, blank = { n4 = true, n5 = true, n6 = true },
+    members = { "n1", "n2", "n3" }, uninitialized = { n4 = true, n5 = true, n6 = true },
     settings = { append_window = 1 + seed % 4, append_bytes_max = 400, log_cache_bytes_max = 1 << 20,
       leases = seed % 3 ~= 0, clock_drift_ppm = 40000 } }
   c.watch_configurations, c.proposed, c.asked, c.counts = true, 0, 0, {}

@@ -1,6 +1,8 @@
 -- The gate to the disk: numbered writes, what they vouch for, and a disk that is full.
 local Cluster = require "support.raft_cluster"
 local scenes = require "support.raft_scenes"
+local scene = require "support.raft_snapshot_scene"
+local core = require "native.core"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local RETRY = 500000
 local played = scenes.played
@@ -107,7 +109,7 @@ describe("a restart", function()
     for _, server in ipairs(c.servers) do server:restart() end
     c:drop()
     c:advance(5 * T)
-    assert.equal(7, c:leader():status().commit_index)
+    assert.equal(7, c:scenes.leader():status().commit_index)
     for _, server in ipairs(c.servers) do
       assert.equal(7, server.applied)
       for i = 1, 5 do assert.equal("x" .. i, server.disk.log[i + 1].payload) end
@@ -115,7 +117,6 @@ describe("a restart", function()
   end)
 
   it("on a disk that contradicts itself is refused", function()
-    local core = require "native.core"
     local function start(durable)
       local _, code = core.new { id = "a" }:step { type = "start", now_us = 1, seed = 1, durable = durable }
       return code
@@ -262,7 +263,7 @@ describe("a full disk", function()
     c.a.full = true
     c.a:propose "x"
     c:advance(6 * T)
-    local leader = c:leader()
+    local leader = c:scenes.leader()
     assert(leader and leader.id ~= "a")
     assert.equal("ok", (leader:propose "y"))
     c:settle()
@@ -303,5 +304,154 @@ describe("a full disk", function()
     assert.equal("leader", c.a:role())
     assert.same({ 1, 1, 2 }, Cluster.terms(c.a.disk.log))
     assert.equal(3, c.a.applied)
+  end)
+end)
+
+describe("a restarted server", function()
+  it("stops at a snapshot that contradicts its last committed entry", function()
+    local c = scene.follower(Cluster.log { 1, 1, 1, 1, 1 })
+    c.a.disk.committed = 5
+    c.a:restart()
+    assert.equal("corrupt", (c:chunk("b", "a", 2, scene.snapshot, 1)))
+  end)
+end)
+
+describe("a disk", function()
+  local function start(durable)
+    durable.term = durable.term or 5
+    local _, code = core.new { id = "a" }:step { type = "start", now_us = 1, seed = 1, durable = durable }
+    return code
+  end
+  local function configuration(index)
+    return { type = 1, index = index, term = 3, payload = Cluster.configuration { "a" } }
+  end
+
+  it("may hold entries of its snapshot's term, and none older", function()
+    local function log(term)
+      return { last_index = 5, snapshot = { index = 4, term = 3 }, runs = { { first = 5, term = term } } }
+    end
+    assert.same({ "corrupt", "ok", "ok" }, { start(log(2)), start(log(3)), start(log(4)) })
+    assert.equal("corrupt", start(log(6))) -- past the stored term
+  end)
+
+  it("has no two runs of one term, nor two at one index, nor any past its end", function()
+    local function runs(...) return { last_index = 3, runs = { ... } } end
+    assert.equal("ok", start(runs({ first = 1, term = 1 }, { first = 2, term = 2 }, { first = 3, term = 4 })))
+    assert.equal("corrupt", start(runs({ first = 1, term = 1 }, { first = 2, term = 1 })))
+    assert.equal("corrupt", start(runs({ first = 1, term = 1 }, { first = 1, term = 2 })))
+    assert.equal("corrupt", start(runs({ first = 1, term = 1 }, { first = 4, term = 2 })))
+    assert.equal("corrupt", start(runs({ first = 1, term = 0 })))
+  end)
+
+  it("has its configurations in order, after its snapshot and within its log", function()
+    local function with(...)
+      return { last_index = 7, snapshot = { index = 4, term = 3 }, runs = { { first = 5, term = 3 } },
+        configurations = { ... } }
+    end
+    assert.equal("ok", start(with(configuration(5), configuration(7))))
+    assert.equal("corrupt", start(with(configuration(4))))
+    assert.equal("corrupt", start(with(configuration(5), configuration(5))))
+    assert.equal("corrupt", start(with(configuration(8))))
+    local garbage = configuration(6)
+    garbage.payload = "no configuration"
+    assert.equal("corrupt", start(with(garbage)))
+    local other = configuration(6)
+    other.type = 4
+    assert.equal("corrupt", start(with(other)))
+  end)
+
+  it("has its snapshot's chain to go on from, when all after it is cut off", function()
+    local log = Cluster.log { 1, 1, 1, 1, 2, 3 }
+    local function cut_off(forged)
+      local a = core.new { id = "a" }
+      local snapshot = { index = 4, term = 1, chain = log[4].chain,
+        configuration = Cluster.configuration { "a", "b" } }
+      a:step { type = "start", now_us = 1, seed = 1, durable = { term = 3, snapshot = snapshot, last_index = 5,
+        last_chain = log[5].chain, runs = { { first = 5, term = 2 } } } }
+      local other = Cluster.log({ 1, 1, 1, 1, 3 }, forged and { [2] = { payload = "forged" } } or nil)
+      local append = { type = "append", from = "b", to = "a", term = 3, prev_index = 4, prev_term = 1,
+        entries = { other[5] } }
+      local _, code = a:step { type = "receive", now_us = 2, message = append }
+      return code
+    end
+    assert.same({ "ok", "corrupt" }, { cut_off(false), cut_off(true) })
+  end)
+
+  it("that ends before its snapshot is refused, and one that ends with it is not", function()
+    assert.equal("ok", start { last_index = 4, snapshot = { index = 4, term = 3 } })
+    assert.equal("corrupt", start { last_index = 3, snapshot = { index = 4, term = 3 } })
+  end)
+end)
+
+describe("what is held for the disk", function()
+  it("is one message of each kind for each peer: a vote does not take an answer's place", function()
+    local c = played()
+    c.a:receive { type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 }
+    c:append("b", "a", 4, {}, 0, 0, { round = 3 })
+    assert.equal(0, #c:take "b")
+    c.a:persist()
+    local kinds = {}
+    for _, message in ipairs(c:take "b") do kinds[message.type] = message end
+    assert.is_true(kinds.vote.granted)
+    assert.equal(3, kinds.append_result.round)
+  end)
+end)
+
+describe("a full disk", function()
+  it("is not over because a write before it was done, nor tried twice at once", function()
+    local c = played { settings = { disk_retry_us = 1000 } }
+    local log = Cluster.log { 1, 1 }
+    c:append("b", "a", 1, log, 0, 1)
+    c:append("b", "a", 1, log, 1, 1)
+    local first = table.remove(c.a.writes, 1)
+    c.a:refuse() -- the second
+    c.a.writes = { first }
+    c.a:persist()
+    assert.is_true(c.a:status().disk_full)
+    c.a:timer_after(1000)
+    assert.equal(1, #c.a.writes)
+    c.a:timer_after(1000000)
+    assert.equal(1, #c.a.writes) -- the retry is out
+    c.a:persist()
+    assert.is_false(c.a:status().disk_full)
+  end)
+end)
+
+describe("old news of the disk", function()
+  it("is none: nothing is sent, nobody steps down", function()
+    local c = played()
+    local log = Cluster.log { 1, 1 }
+    c:append("b", "a", 1, log, 0, 1)
+    c.a:persist()
+    c:append("b", "a", 1, log, 1, 1)
+    c:take "b"
+    c.a:event { type = "persisted", sequence = 1 }
+    assert.equal(0, #c:take "b")
+    local d = scenes.leader()
+    d.a:event { type = "persist_refused", sequence = 1 }
+    assert.same({ "leader", false }, { d.a:role(), d.a:status().disk_full })
+  end)
+end)
+
+describe("the owner", function()
+  it("is told the role at the start, and every change of role or term", function()
+    local uninitialized = Cluster.new { ids = { "x" }, members = false }
+    assert.same({ "follower", 0, "" }, { uninitialized.x.role_told.role, uninitialized.x.role_told.term, uninitialized.x.role_told.leader })
+    local c = played()
+    c:timeout "a"
+    assert.same({ "pre-candidate", 0 }, { c.a.role_told.role, c.a.role_told.term })
+    c.a:receive { type = "vote", from = "b", term = 7, pre = true, granted = false }
+    assert.same({ "follower", 7 }, { c.a.role_told.role, c.a.role_told.term })
+    c.a:receive { type = "vote", from = "b", term = 9, pre = true, granted = false }
+    assert.same({ "follower", 9 }, { c.a.role_told.role, c.a.role_told.term })
+  end)
+
+  it("gets nothing to do from a configuration of a newer program", function()
+    local c = played()
+    local bytes = Cluster.configuration { "a", "b", "c" }
+    local newer, count = bytes:gsub("version\1", "version\2")
+    assert.equal(1, count)
+    local code = c:append("b", "a", 1, Cluster.log({ 1 }, { { type = 1, payload = newer } }), 0, 1)
+    assert.same({ "version", 0 }, { code, #c.a.effects })
   end)
 end)

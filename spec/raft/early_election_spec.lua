@@ -150,7 +150,7 @@ describe("servers that have just started", function()
     assert_leads(c.a, 2)
   end)
 
-  it("hear a leader at once, and hurry no more", function()
+  it("hear a leader at once, and end their early election", function()
     local c = scenes.led {}
     c.b:restart()
     c.b:reached "a"

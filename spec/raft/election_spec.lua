@@ -22,7 +22,7 @@ describe("an election", function()
       for i = 1, size do ids[i] = "n" .. i end
       local c = Cluster.new { ids = ids, seed = size }
       c:advance(6 * T)
-      local leader = c:leader()
+      local leader = c:scenes.leader()
       assert(leader, size .. " servers elect nobody")
       for _, server in ipairs(c.servers) do
         assert.equal(leader.id, server:status().leader)
@@ -37,7 +37,7 @@ describe("an election", function()
     local c = scenes.elected()
     c.a:crash()
     c:advance(4 * T)
-    local leader = c:leader()
+    local leader = c:scenes.leader()
     assert(leader and leader.id ~= "a")
     c.a:restart()
     c:advance(2 * HEARTBEAT)
@@ -83,7 +83,7 @@ describe("an election", function()
     c:timeout "a"
     c:timeout "b"
     c:settle()
-    local leader = c:leader()
+    local leader = c:scenes.leader()
     assert(leader)
     for _, server in ipairs(c.servers) do assert.equal(leader.id, server:status().leader) end
   end)
@@ -93,10 +93,10 @@ describe("an election", function()
     assert.is_nil(c.b.deadline_us)
     c:timeout "b"
     assert.equal("follower", c.b:role())
-    local blank = Cluster.new { ids = { "x" }, members = false }
-    assert.is_nil(blank.x.deadline_us)
-    blank:timeout "x"
-    assert.same({ "follower", 0 }, { blank.x:role(), blank.x:status().term })
+    local uninitialized = Cluster.new { ids = { "x" }, members = false }
+    assert.is_nil(uninitialized.x.deadline_us)
+    uninitialized:timeout "x"
+    assert.same({ "follower", 0 }, { uninitialized.x:role(), uninitialized.x:status().term })
   end)
 
   it("counts voters only: a learner's vote, and a stranger's, make no majority (bug 37)", function()
@@ -123,10 +123,10 @@ describe("a vote", function()
     ask(c, "z", 1)
     c.a:persist()
     assert.is_true(c:take "z" [1].granted)
-    local blank = Cluster.new { ids = { "a" }, members = false }
-    ask(blank, "z", 1)
-    blank.a:persist()
-    assert.is_true(blank:take "z" [1].granted)
+    local uninitialized = Cluster.new { ids = { "a" }, members = false }
+    ask(uninitialized, "z", 1)
+    uninitialized.a:persist()
+    assert.is_true(uninitialized:take "z" [1].granted)
   end)
 
   it("waits until it is durable, term and vote in one write (bug 33)", function()
@@ -280,7 +280,7 @@ describe("a vote request", function()
     for _, id in ipairs { "b", "c" } do
       c.a:receive { type = "vote", from = id, term = 1, pre = true, granted = true }
     end
-    for _, id in ipairs { "b", "c" } do -- grants from a life before: such are why requests are gated
+    for _, id in ipairs { "b", "c" } do -- grants from before a restart, which are why requests are gated
       c.a:receive { type = "vote", from = id, term = 1, granted = true }
     end
     assert.equal("candidate", c.a:role())
@@ -334,12 +334,12 @@ describe("pre-vote", function()
       c:timeout(first)
       c:settle()
       for _ = 1, 3 do
-        if not c:leader() then
+        if not c:scenes.leader() then
           c:timeout "a"
           c:settle()
         end
       end
-      assert.equal("a", c:leader().id)
+      assert.equal("a", c:scenes.leader().id)
       c:advance(2 * HEARTBEAT)
       assert.same(Cluster.terms(c.a.disk.log), Cluster.terms(c.b.disk.log))
       c:close()
@@ -412,7 +412,7 @@ describe("stickiness", function()
     c:elect "a"
     c:heal()
     c:advance(6 * T)
-    local leader = c:leader()
+    local leader = c:scenes.leader()
     for _, server in ipairs(c.servers) do assert.equal(leader.id, server:status().leader) end
     assert(leader:status().term > 7)
   end)
@@ -477,7 +477,7 @@ describe("waking up", function()
     assert(timers <= 21, timers)
   end)
 
-  it("a lone server, a learner and a blank one are never woken", function()
+  it("a lone server, a learner and an uninitialized one are never woken", function()
     local one = Cluster.new { ids = { "a" } }
     one:settle()
     one:advance(5 * T)
@@ -490,5 +490,84 @@ describe("waking up", function()
     c.a:timer()
     assert.equal(deadline, c.a.deadline_us)
     assert.equal("follower", c.a:role())
+  end)
+end)
+
+describe("a pre-vote", function()
+  it("for the present term is not given where the vote is gone", function()
+    local c = played { disks = { a = { term = 4, vote = "b" } } }
+    for from, granted in pairs { b = true, c = false } do
+      c.a:receive { type = "request_vote", pre = true, from = from, term = 4, last_index = 0, last_term = 0 }
+      assert.equal(granted, c:take(from, "vote")[1].granted)
+    end
+  end)
+
+  it("request in the present term leaves a candidate what it is", function()
+    local c = played { disks = { a = { term = 3 } } }
+    c:timeout "a"
+    c.a:receive { type = "vote", from = "b", term = 4, pre = true, granted = true }
+    assert.equal("candidate", c.a:role())
+    for _, pre in ipairs { true, false } do
+      c.a:receive { type = "request_vote", pre = pre, from = "c", term = 4, last_index = 0, last_term = 0 }
+      assert.same({ "candidate", "a" }, { c.a:role(), c.a:status().vote })
+    end
+  end)
+end)
+
+describe("a candidate", function()
+  it("asks again only those who have not granted", function()
+    local c = played { ids = { "a", "b", "c", "d", "e" } }
+    c:timeout "a"
+    c.a:receive { type = "vote", from = "b", term = 1, pre = true, granted = true }
+    for _, id in ipairs { "b", "c", "d", "e" } do c:take(id) end
+    c.a:timer_after(HEARTBEAT)
+    assert.same({ 0, 1 }, { #c:take "b", #c:take "c" })
+  end)
+
+  it("is not hurried by a timer that is early", function()
+    local c = played()
+    c:timeout "a"
+    c:take "b"
+    c.a:timer_after(HEARTBEAT // 2)
+    assert.equal(0, #c:take "b")
+  end)
+
+  it("does not count its own vote for the completion of an older write", function()
+    local c = played { ids = { "a", "b", "c", "d", "e" } }
+    c:append("b", "a", 1, Cluster.log { 1, 1 }, 0, 2)
+    c:timeout "a"
+    for _, id in ipairs { "b", "c" } do
+      c.a:receive { type = "vote", from = id, term = 2, pre = true, granted = true }
+    end
+    for _, id in ipairs { "b", "c" } do -- from before a restart
+      c.a:receive { type = "vote", from = id, term = 2, granted = true }
+    end
+    assert.same({ 2, "candidate" }, { #c.a.writes, c.a:role() })
+    c.a:persist(1)
+    assert.equal("candidate", c.a:role())
+    c.a:persist(1)
+    assert.equal("leader", c.a:role())
+  end)
+end)
+
+describe("a pre-vote", function()
+  it("is not given to a log that could not win", function()
+    local c = played { disks = { a = { log = Cluster.log { 1, 2 } } } }
+    c.a:receive { type = "request_vote", pre = true, from = "b", term = 3, last_index = 1, last_term = 2 }
+    assert.is_false(c:take "b" [1].granted)
+  end)
+end)
+
+describe("an early timer", function()
+  it("sends nothing, in any role", function()
+    local c = scenes.leader()
+    c.a:timer_after(HEARTBEAT // 4)
+    c:take "b"
+    c.a:timer_after(HEARTBEAT // 4)
+    assert.equal(0, #c:take "b")
+    local d = played()
+    d.now_us = d.now_us + T // 2
+    d.a:timer()
+    assert.same({ "follower", 0 }, { d.a:role(), #d:take "b" })
   end)
 end)

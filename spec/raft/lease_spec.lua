@@ -2,6 +2,8 @@
 local Cluster = require "support.raft_cluster"
 local scenes = require "support.raft_scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
+local MEMBERS = { "a", "b", "c" }
+local ROUNDS_KEPT = 32
 
 local function led(settings, options)
   options = options or { ids = { "a", "b", "c" } }
@@ -217,5 +219,132 @@ describe("a read at a follower", function()
     c.b:read(2, "round", true)
     c:settle()
     assert.equal(c.b.applied, c.b.reads[2])
+  end)
+end)
+
+-- a leads played peers, which have its NOOP.
+local function leader(settings) return scenes.leader { settings = settings } end
+
+-- A heartbeat; the round that it carries, and when.
+local function heartbeat(c, us)
+  c.a:timer_after(us or HEARTBEAT)
+  local sent = c:take("b", "append")
+  return sent[#sent].round, c.now_us
+end
+
+-- a follows b, which is played, in term 1.
+local function follower(settings, options)
+  options = options or {}
+  options.ids, options.run, options.settings = MEMBERS, { "a" }, settings
+  local c = Cluster.new(options)
+  c:append("b", "a", 1, {}, 0, 0)
+  c.a:persist()
+  c:take "b"
+  return c
+end
+
+describe("a lease", function()
+  it("is not had of a round so old that it is not known any more when it was sent", function()
+    for _, late in ipairs { ROUNDS_KEPT - 1, ROUNDS_KEPT, ROUNDS_KEPT + 7 } do
+      local often_us = T // 100
+      local c = leader { leases = true, heartbeat_us = often_us }
+      local first, sent_us = heartbeat(c, often_us)
+      for _ = 1, late do heartbeat(c, often_us) end
+      c:ack("b", "a", 1, { round = first })
+      local wanted = late < ROUNDS_KEPT and sent_us + T or 0
+      assert.same({ late, wanted }, { late, c.a:status().lease_until_us })
+      c:close()
+    end
+  end)
+
+  it("is not had where leases are off, though a quorum has just confirmed a round", function()
+    local c = leader()
+    c.a:read(1)
+    c:ack("b", "a", 1, { round = 1 })
+    assert.equal(1, c.a.reads[1])
+    assert.equal(0, c.a:status().lease_until_us)
+    c.a:read(2, "lease")
+    assert.is_nil(c.a.reads[2])
+  end)
+
+  it("ends with leadership", function()
+    local c = leader { leases = true }
+    local round = heartbeat(c)
+    c:ack("b", "a", 1, { round = round })
+    assert.is_true(c.a:status().lease_until_us > c.now_us)
+    c:append("c", "a", 2, c.a.disk.log, 1, 0)
+    assert.same({ "follower", 0 }, { c.a:role(), c.a:status().lease_until_us })
+  end)
+
+  it("answers another server to its last moment, and no longer", function()
+    local c = leader { leases = true }
+    local round, sent_us = heartbeat(c)
+    c:ack("b", "a", 1, { round = round })
+    c:take "b"
+    assert.equal(sent_us + T, c.a:status().lease_until_us)
+    for _, left_us in ipairs { 1, 0 } do
+      c.now_us = sent_us + T - left_us
+      c.a:receive { type = "read_index", from = "b", term = 1, identity = 70 + left_us, lease = true }
+      assert.equal(left_us, #c:take("b", "read_index_result"))
+    end
+    c:ack("c", "a", 1, { round = round + 1 }) -- the round that it has begun instead
+    assert.equal(70, c:take("b", "read_index_result")[1].identity)
+  end)
+end)
+
+describe("a voter's promise", function()
+  it("that it has given before its restart binds it for an election timeout, and no longer", function()
+    for _, early_us in ipairs { 1, 0 } do
+      local c = Cluster.new { ids = MEMBERS, run = { "a" }, settings = { leases = true }, disks = { a = { term = 1 } } }
+      c.a.disk.promise_us = T
+      c.a:restart()
+      c.now_us = c.now_us + T - early_us
+      c.a:receive { type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 }
+      c.a:persist()
+      local votes = c:take("b", "vote")
+      assert.equal(1 - early_us, #votes)
+      if votes[1] then assert.is_true(votes[1].granted) end
+      c:close()
+    end
+  end)
+
+  it("goes with its leader's term where there are no leases, and stays where there are", function()
+    for _, leases in ipairs { false, true } do
+      local c = follower { leases = leases }
+      c.now_us = c.now_us + 2 * T
+      c:append("b", "a", 1, {}, 0, 0)
+      c.a:receive { type = "append_result", from = "c", term = 5, success = false, prev_index = 0 }
+      c.a:persist()
+      assert.same({ "", 5 }, { c.a:status().leader, c.a:status().term })
+      c.a:receive { type = "request_vote", from = "c", term = 5, last_index = 0, last_term = 0 }
+      c.a:persist()
+      assert.equal(leases and 0 or 1, #c:take("c", "vote"))
+      c:close()
+    end
+  end)
+end)
+
+describe("a server that starts with leases", function()
+  it("votes at once only if its disk holds no promise", function()
+    for promise_us, vote in pairs { [0] = "b", [T] = "" } do
+      local c = scenes.played { settings = { leases = true }, disks = { a = { term = 1 } } }
+      c.a.disk.promise_us = promise_us
+      c.a:restart()
+      c.a:receive { type = "request_vote", from = "b", term = 2, last_index = 0, last_term = 0 }
+      c:settle()
+      assert.equal(vote, c.a.disk.vote)
+    end
+  end)
+
+  it("keeps a longer promise on its disk until exactly its end", function()
+    for after_us, promise_us in pairs { [3 * T - 1] = 3 * T, [3 * T] = T } do
+      local c = scenes.played { settings = { leases = true } }
+      c.a.disk.promise_us = 3 * T
+      c.a:restart()
+      c.now_us = c.now_us + after_us
+      c:append("b", "a", 1, {}, 0, 0)
+      c:settle()
+      assert.equal(promise_us, c.a.disk.promise_us)
+    end
   end)
 end)

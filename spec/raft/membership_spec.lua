@@ -1,5 +1,6 @@
 -- Membership as the log has it: effective when appended, undone when truncated, found again after a restart.
 local Cluster = require "support.raft_cluster"
+local scenes = require "support.raft_scenes"
 local HEARTBEAT = Cluster.HEARTBEAT
 
 local function log_with(terms, index, members)
@@ -96,7 +97,7 @@ describe("a configuration entry", function()
     assert.is_false(caught_up())
   end)
 
-  it("gives a blank server its place, and its timeout", function()
+  it("gives an uninitialized server its place, and its timeout", function()
     local c = played(nil, false)
     assert.is_nil(c.a.deadline_us)
     c:append("b", "a", 1, log_with({ 1 }, 1, { "a", "b", "c" }), 0, 1)
@@ -187,4 +188,36 @@ describe("while two majorities are needed", function()
       c:advance(6 * Cluster.T)
       assert.truthy(c:leader().id:match "[ade]")
     end)
+end)
+
+local function configuration_log(terms, entries)
+  local special = {}
+  for index, members in pairs(entries) do special[index] = Cluster.configuration_entry(terms[index], members) end
+  return Cluster.log(terms, special)
+end
+
+describe("a truncation", function()
+  it("leaves in memory what was before it, and the configurations", function()
+    local c = scenes.played()
+    local log = configuration_log({ 1, 1, 1, 1, 1 }, { [2] = { "a", "b" }, [4] = { "a" } })
+    c:append("b", "a", 1, log, 0, 5)
+    assert.same({ "a" }, c.a:status().configuration.voters)
+    c:append("b", "a", 2, configuration_log({ 1, 1, 1, 2 }, { [2] = { "a", "b" } }), 3, 1)
+    assert.same({ { "a", "b" }, 2 }, { c.a:status().configuration.voters, c.a:status().configuration_index })
+    for index = 1, 4 do assert.equal(index, c.a.core:entry(index).index) end
+    assert.is_nil(c.a.core:entry(5))
+    c.a:persist()
+    assert.same({ 1, 1, 1, 2 }, Cluster.terms(c.a.disk.log))
+  end)
+end)
+
+describe("a server of both halves of a joint configuration", function()
+  it("is one peer", function()
+    local c = scenes.played { members = { voters = { "a", "b", "c" }, outgoing = { "a", "b" } } }
+    c:timeout "a"
+    assert.equal(1, #c:take("b", "request_vote"))
+    assert.equal(1, #c:take("c", "request_vote"))
+    c:crown "a"
+    assert.same({ 1, 1 }, { #c:take("b", "append"), #c:take("c", "append") })
+  end)
 end)

@@ -2,6 +2,7 @@
 local Cluster = require "support.raft_cluster"
 local scenes = require "support.raft_scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
+local MEMBERS = { "a", "b", "c" }
 
 local function leader(options)
   options = options or {}
@@ -180,5 +181,125 @@ describe("a lone server's read", function()
     c.a:persist()
     c.a:read(3)
     assert.equal(4, c.a.reads[3])
+  end)
+end)
+
+-- a leads played peers, which have its NOOP.
+local function leader_with(settings) return scenes.leader { settings = settings } end
+
+-- a follows b, which is played, in term 1.
+local function follower(settings, options)
+  options = options or {}
+  options.ids, options.run, options.settings = MEMBERS, { "a" }, settings
+  local c = Cluster.new(options)
+  c:append("b", "a", 1, {}, 0, 0)
+  c.a:persist()
+  c:take "b"
+  return c
+end
+
+local function questions(c) return c:take("b", "read_index") end
+
+local function reply(c, question, fields)
+  local message = { type = "read_index_result", from = "b", term = 1, identity = question.identity, success = true,
+    index = 0 }
+  for name, value in pairs(fields or {}) do message[name] = value end
+  return c.a:receive(message)
+end
+
+describe("a leader that is asked for an index", function()
+  it("refuses one who is behind in its term", function()
+    local c = leader_with()
+    c.a:receive { type = "append_result", from = "b", term = 4, success = false, prev_index = 1 }
+    c.a:persist()
+    c:crown "a"
+    c.a:persist()
+    c:ack("b", "a", 2)
+    c.a:receive { type = "read_index", from = "c", term = 4, identity = 5 }
+    local answer = c:take("c", "read_index_result")[1]
+    assert.same({ 5, false, 5 }, { answer.identity, answer.success, answer.term })
+  end)
+end)
+
+describe("a later term", function()
+  it("makes a follower, whatever else is in the message that bears it", function()
+    for _, type in ipairs { "read_index", "read_index_result" } do
+      local c = leader_with()
+      c.a:receive { type = type, from = "b", term = 9, identity = 0x0101010101010101, success = true, index = 1 }
+      assert.same({ "follower", 9 }, { c.a:role(), c.a:status().term })
+      c:close()
+    end
+  end)
+end)
+
+describe("a follower that asks for an index", function()
+  it("fails its read when the leader refuses", function()
+    local c = follower()
+    c.a:read(1, "round", true)
+    reply(c, questions(c)[1], { success = false })
+    assert.equal("failed", c.a.reads[1])
+  end)
+
+  it("asks nothing when nothing waits, however its timer runs", function()
+    local c = follower()
+    c.a:read(1, "round", true)
+    reply(c, questions(c)[1], { index = 0 })
+    assert.equal(0, c.a.reads[1])
+    for _ = 1, 3 do
+      c.now_us = c.now_us + HEARTBEAT + 1
+      c:append("b", "a", 1, {}, 0, 0)
+      c.a:timer()
+    end
+    assert.equal(0, #questions(c))
+  end)
+
+  it("does not wait for longer because others have come to wait", function()
+    local c = follower()
+    local began_us = c.now_us
+    c.a:read(1, "round", true)
+    for context = 2, 10 do
+      c.now_us = c.now_us + HEARTBEAT
+      c:append("b", "a", 1, {}, 0, 0)
+      c.a:read(context, "round", true)
+      c.a:timer()
+    end
+    c.now_us = began_us + T - 1
+    c.a:timer()
+    assert.is_nil(c.a.reads[1])
+    c.now_us = began_us + T
+    c.a:timer()
+    assert.equal("failed", c.a.reads[1])
+  end)
+
+  it("takes no answer twice, nor one to a question of a former term", function()
+    local c = follower()
+    c.a:read(1, "round", true)
+    local first = questions(c)[1]
+    reply(c, first, { index = 0 })
+    reply(c, first, { index = 0 })
+    reply(c, first, { success = false })
+    c.a:read(2, "round", true)
+    local second = questions(c)[1]
+    c:append("b", "a", 3, {}, 0, 0)
+    assert.equal("failed", c.a.reads[2])
+    c.a:persist()
+    c.a:read(3, "round", true)
+    reply(c, second, { term = 3 })
+    assert.is_nil(c.a.reads[3])
+    reply(c, questions(c)[1], { term = 3 })
+    assert.equal(0, c.a.reads[3])
+  end)
+
+  it("gives up on time while its disk is full and is tried again", function()
+    local c = follower { disk_retry_us = HEARTBEAT }
+    c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
+    c.a:refuse()
+    c.a:timer_after(HEARTBEAT)
+    assert.equal(1, #c.a.writes) -- the retry, which takes long
+    c.a:read(1, "round", true)
+    c:advance(T - 1, false)
+    assert.is_nil(c.a.reads[1])
+    c:advance(1, false)
+    assert.equal("failed", c.a.reads[1])
   end)
 end)

@@ -597,7 +597,8 @@ describe("the tail in memory", function()
   for _, case in ipairs { { "1,024 entries", 1100, 1, 1024 }, { "8 MiB", 20, (1 << 19) - 72, 16 } } do
     local name, count, size, kept = table.unpack(case)
     it("keeps what a follower lacks, and " .. name .. " of what all have", function()
-      local c = leader { settings = { log_cache_bytes_max = 1 << 26, uncommitted_bytes_max = 1 << 26, append_window = 2000,
+      local c = leader { settings = { log_cache_bytes_max = 1 << 26, uncommitted_bytes_max = 1 << 26,
+        append_window = 2000,
         append_bytes_max = 1 << 20 } }
       local last = count + 1
       for _ = 1, count do c.a:propose(("x"):rep(size)) end
@@ -651,5 +652,208 @@ describe("a former leader", function()
     assert.same({ 0, "probe" }, { c.a:status().peers.b.match, c.a:status().peers.b.progress })
     c:ack("b", "a", 1, { term = 1 })
     assert.equal(0, c.a:status().peers.b.match)
+  end)
+end)
+
+local function emitted(server, type)
+  local count = 0
+  for _, effect in ipairs(server.effects) do if effect.type == type then count = count + 1 end end
+  return count
+end
+
+describe("a follower", function()
+  it("answers an append of what is durable already at once", function()
+    local c = played()
+    local log = Cluster.log { 1, 1 }
+    c:append("b", "a", 1, log, 0, 2)
+    c.a:persist()
+    c:take "b"
+    c:append("b", "a", 1, log, 1, 1)
+    assert.same({ true, 2 }, { c.a.effects[1].message.success, c:take "b" [1].match })
+  end)
+
+  it("has nothing that may agree where all of its terms are newer", function()
+    local c = played { disks = { a = { log = Cluster.log { 3, 3, 4 } } } }
+    c.a:receive { type = "append", from = "b", term = 5, prev_index = 3, prev_term = 2, entries = {} }
+    c.a:persist()
+    local answer = c:take "b" [1]
+    assert.same({ false, 1, 0 }, { answer.success, answer.conflict_index, answer.conflict_term })
+  end)
+
+  it("follows its leader into that one's next term", function()
+    local c = played()
+    c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
+    c:append("b", "a", 2, Cluster.log { 1, 2 }, 1, 1)
+    assert.same({ 2, "b" }, { c.a:status().term, c.a:status().leader })
+    c.a:persist()
+    local answers = c:take "b"
+    assert.same({ 2, 2 }, { answers[#answers].term, answers[#answers].match })
+  end)
+
+  it("finds that an entry in the middle is another one", function()
+    local c = played()
+    c:append("b", "a", 1, Cluster.log { 1, 1, 1 }, 0, 3)
+    local forged = Cluster.log({ 1, 1, 1 }, { [2] = { payload = "forged" } })
+    assert.equal("corrupt", (c:append("b", "a", 1, forged, 0, 2)))
+  end)
+
+  it("that led before gives back what it kept of its peers when it learns of other members", function()
+    local c = scenes.leader()
+    for i = 1, 20 do c.a:propose("x" .. i) end -- in flight
+    local log = Cluster.log({ 1, 2 }, { [2] = Cluster.configuration_entry(2, { "a", "b" }) })
+    log[1] = c.a.core:entry(1)
+    log[2].chain = require "native.formats".entry_chain(log[2], log[1].chain)
+    assert.equal("ok", (c:append("b", "a", 2, log, 1, 1)))
+    assert.same({ "a", "b" }, c.a:status().configuration.voters)
+  end)
+
+  it("drops an entry of no term", function()
+    local c = played()
+    c:append("b", "a", 1, Cluster.log { 0 }, 0, 1)
+    assert.same({ 0, "" }, { c.a:status().last_index, c.a:status().leader })
+  end)
+
+  it("can lose all of its log, from the first entry on", function()
+    local c = played { disks = { a = { log = Cluster.log { 1, 1, 1 } } } }
+    c:append("b", "a", 2, Cluster.log { 2, 2 }, 0, 2)
+    c.a:persist()
+    assert.same({ 2, 2 }, Cluster.terms(c.a.disk.log))
+    c:append("c", "a", 3, Cluster.log { 3 }, 0, 1)
+    c.a:persist()
+    assert.same({ 3 }, Cluster.terms(c.a.disk.log))
+  end)
+end)
+
+describe("a leader", function()
+  it("that hears again what it knows has nothing to tell", function()
+    local c = scenes.leader()
+    c.a:timer_after(HEARTBEAT // 4) -- the commit of its NOOP is told
+    c:take "b"
+    c:ack("b", "a", 1)
+    assert.same({ 0, 0 }, { emitted(c.a, "deadline"), emitted(c.a, "send") })
+    c.a:timer_after(HEARTBEAT // 4)
+    assert.equal(0, #c:take "b")
+  end)
+
+  it("fills an append to the byte", function()
+    local half = ("x"):rep(1000 - 72) -- and the header
+    local c = scenes.leader { settings = { append_bytes_max = 2000 } }
+    c.a:propose(half, half, half)
+    local sent = c:take "b"
+    assert.same({ { 2, 3 }, { 4 } }, { scenes.indexes(sent[1]), scenes.indexes(sent[2]) })
+  end)
+
+  it("takes proposals up to the byte, and one of any size where nothing waits", function()
+    local half = ("x"):rep(1000 - 72)
+    local c = scenes.leader { settings = { uncommitted_bytes_max = 2000 } }
+    assert.equal("ok", (c.a:propose(half, half)))
+    assert.equal("overloaded", (c.a:propose ""))
+    assert.equal(2000, c.a:status().uncommitted_bytes)
+    c.a:persist()
+    c:ack("b", "a", 3)
+    assert.equal(0, c.a:status().uncommitted_bytes)
+    assert.equal("overloaded", (c.a:propose(half .. "x", half)))
+    assert.equal("ok", (c.a:propose(("x"):rep(5000))))
+    assert.equal("overloaded", (c.a:propose ""))
+  end)
+end)
+
+describe("a window in bytes", function()
+  it("is full when it is full to the byte", function()
+    local c = scenes.leader { settings = { append_bytes_max = 1000 } }
+    for _ = 1, 20 do c.a:propose(("x"):rep(1000 - 72)) end
+    assert.equal(16, #c:take "b")
+  end)
+end)
+
+describe("a commit", function()
+  it("that an append has told already is not told again", function()
+    local c = scenes.leader()
+    c.a:propose "x"
+    c.a:persist()
+    c:ack("b", "a", 2)
+    c.a:propose "y"
+    local told = c:take "b"
+    assert.equal(2, told[#told].commit)
+    c.a:timer_after(HEARTBEAT // 4)
+    assert.equal(0, #c:take "b")
+  end)
+end)
+
+describe("the tail in memory", function()
+  it("is kept to the byte", function()
+    local c = scenes.leader { settings = { log_cache_bytes_max = 2000 } }
+    local half = ("x"):rep(1000 - 72)
+    c.a:propose(half, half)
+    c.a:persist()
+    c:ack("b", "a", 3)
+    c.a:event { type = "applied", index = 3 }
+    assert.equal(2000, c.a:status().tail_bytes)
+    assert.is_nil(c.a.core:entry(1))
+    assert(c.a.core:entry(2))
+  end)
+end)
+
+describe("an append", function()
+  it("that claims no term where there is none here is refused", function()
+    local c = played()
+    c:append("b", "a", 1, {}, 0, 0)
+    c.a:persist()
+    c:take "b"
+    c.a:receive { type = "append", from = "b", term = 1, prev_index = 5, prev_term = 0, commit = 5, entries = {} }
+    assert.is_false(c:take "b" [1].success)
+    assert.equal(0, c.a:status().commit_index)
+  end)
+end)
+
+describe("a leader", function()
+  it("replicates to any node that has all there is, however it came to know", function()
+    local c = scenes.leader()
+    c.a:unreachable "b"
+    assert.equal("probe", c.a:status().peers.b.progress)
+    c:ack("b", "a", 1)
+    assert.equal("replicate", c.a:status().peers.b.progress)
+  end)
+
+  it("makes nothing of a refusal without a hint, nor of a peer that it does not know", function()
+    local c = scenes.leader()
+    c.a:propose "x"
+    c.a:receive { type = "append_result", from = "b", term = 1, success = false, prev_index = 2, last_index = 1,
+      conflict_index = 0, conflict_term = 0 }
+    assert.equal("replicate", c.a:status().peers.b.progress)
+    c.a:unreachable "zz"
+    assert.equal("leader", c.a:role())
+  end)
+
+  it("tells of a commit when it is time, and only those who are being replicated to", function()
+    local c = played()
+    c:crown "a"
+    c.a:persist()
+    c:take "b"
+    c:take "c"
+    c:ack("b", "a", 1)
+    c:take "b"
+    c.a:timer() -- early
+    assert.equal(0, #c:take "b")
+    c.a:timer_after(HEARTBEAT // 4)
+    assert.same({ 1, 0 }, { #c:take "b", #c:take "c" }) -- c has not answered yet
+  end)
+
+  it("does not believe a disk that leaves out an entry, nor takes what nobody asked for", function()
+    local function reading()
+      local c = played { disks = { a = { log = Cluster.log { 1, 1, 1, 1 } } } }
+      c:crown "a"
+      c:take "b"
+      c.a:receive { type = "append_result", from = "b", term = 2, success = false, prev_index = 4, last_index = 1,
+        conflict_index = 2, conflict_term = 1 }
+      assert.same({ 1, 2 }, { #c.a.log_reads, c.a.log_reads[1].first })
+      return c
+    end
+    local log = Cluster.log { 1, 1, 1, 1 }
+    local c = reading()
+    assert.equal("corrupt", (c.a:answer_log_read { log[2], log[4] }))
+    c = reading()
+    c.a:event { type = "log_read", token = 0, entries = { log[2], log[3] } }
+    assert.equal(0, #c:take("b", "append"))
   end)
 end)

@@ -296,7 +296,7 @@ describe("a restore", function()
       ["an integer above"] = { "\x91\xcf\xff\xff\xff\xff\xff\xff\xff\xff" },
       ["too deep"] = { ("\x91"):rep(25), ("\x91"):rep(100000) },
       ["ends in the middle"] = { "", "\x91", "\x82\xa1a\1", "\x81\xa1a", "\x91\xa5abc", "\xdd\xff\xff\xff\xff",
-        "\xdf\xff\xff\xff\xff", "\x91\xdb\xff\xff\xff\xff", "\xc3", "\xc3\x90" }, -- true announces an annex
+        "\xdf\xff\xff\xff\xff", "\x91\xdb\xff\xff\xff\xff", "\xc3", "\xc3\x90" }, -- true: a system root follows
       ["hash is another"] = { "\x90", "\x91\1", "\x80" },
     } do
       for _, bytes in ipairs(cases) do assert.matches(what, refused(bytes), 1, true) end

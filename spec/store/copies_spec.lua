@@ -5,7 +5,7 @@ local support = require "store.support"
 local SNAPSHOT = support.FOLDER .. "/snapshot-0"
 
 -- The files after a kill and after a graceful stop, twice: the older ones, and the present ones with what they hold.
-local function lives()
+local function two_runs()
   local disk = support.disk(3)
   local s, state = assert(support.open(disk)), support.blank()
   assert(s:bootstrap(support.CONFIGURATION_BYTES, 4711))
@@ -41,7 +41,7 @@ local function lives()
 end
 
 describe("a folder in which one file", function()
-  local old, now, state = lives()
+  local old, now, state = two_runs()
   local disk = support.disk(1)
 
   -- What becomes of these files where `change` gives some of them other bytes, or none (nil).
@@ -80,7 +80,7 @@ describe("a folder in which one file", function()
         for _, names in ipairs(groups) do
           try(image, names, change, what .. ", " .. ending .. ": " .. table.concat(names, " "))
         end
-        try(image, { support.MARK }, change, what .. ", " .. ending .. ": the watermark")
+        try(image, { support.WATERMARK }, change, what .. ", " .. ending .. ": the watermark")
       end
     end)
   end

@@ -200,7 +200,7 @@ describe("an I/O error after the commit is durable", function()
     again:close()
   end
 
-  it("in a checkpoint is reported by the tidying, and the commits stay", function()
+  it("in a checkpoint is reported by the maintenance, and the commits stay", function()
     local disk, s = prepared(1)
     local before = disk:counts()
     assert(s:maintain())
@@ -260,7 +260,7 @@ describe("an I/O error after the commit is durable", function()
     disk:fail("error", calls) -- the watermark comes last
     local write = {hard_state = {term = 2, vote = "n1"}}
     local text = expect.failure("io_error", s:persist{write})
-    assert.is_truthy(text:find(support.MARK, 1, true))
+    assert.is_truthy(text:find(support.WATERMARK, 1, true))
     check_durable(disk, s, support.after(state, {write}), "watermark")
   end)
 
@@ -285,7 +285,7 @@ describe("an I/O error after the commit is durable", function()
 end)
 
 both("a full disk at every write", function()
-  it("refuses, has done nothing of it, and goes on when there is room", function()
+  it("refuses, has done nothing of it, and goes on when there is space", function()
     local story = support.story()
     local call, refused = 0, 0
     repeat
@@ -331,7 +331,7 @@ both("a full disk at every write", function()
     end
   end)
 
-  it("stays up on a disk that is full for long, and finds nothing torn when room returns", function()
+  it("stays up on a disk that is full for long, and finds nothing torn when space returns", function()
     local disk = support.disk(5)
     local s = assert(support.open(disk))
     local state, refusals = support.blank(), 0

@@ -111,7 +111,7 @@ describe("a damaged WAL", function()
 
   it("is refused without a watermark too, even in its last transaction, which may be a vote", function()
     local disk = support.disk(1)
-    local unmarked = with(image, support.MARK, nil)
+    local unmarked = with(image, support.WATERMARK, nil)
     for at = 0, frames[newest].stop - 1 do
       for bit = 0, 7 do
         local _, code = look(disk, with(unmarked, support.WAL, flip(wal, at, 1 << bit)))
@@ -165,9 +165,9 @@ describe("a damaged WAL", function()
 
   it("with a damaged watermark is believed as far as its own checksums go", function()
     local disk = support.disk(1)
-    local watermark = image[support.MARK]
+    local watermark = image[support.WATERMARK]
     for at = 0, #watermark - 1 do
-      local found, code = look(disk, with(image, support.MARK, flip(watermark, at, 1 << at % 8)))
+      local found, code = look(disk, with(image, support.WATERMARK, flip(watermark, at, 1 << at % 8)))
       assert(found, tostring(code))
       assert.is_nil(support.difference(found, last))
     end

@@ -27,7 +27,7 @@ local function flip(bytes, at, mask)
   return bytes:sub(1, at) .. string.char(bytes:byte(at + 1) ~ mask) .. bytes:sub(at + 2)
 end
 
--- Puts the files there, looks, and opens: both must say the same. The watermark alone is a second witness.
+-- Puts the files there, inspects, and opens: both must agree. A damaged watermark alone does not prevent a start.
 local function compare(folder, files, context)
   local function put()
     os.remove(folder .. "/lock")
@@ -46,12 +46,12 @@ local function compare(folder, files, context)
   end
   local s, why, what = store.open { folder = folder, id = "n1", incarnation = 77 }
   if s then s:close() end
-  assert.are.equal(s ~= nil, sound, ("%s: looked: %s; opened: %s %s"):format(context,
+  assert.are.equal(s ~= nil, sound, ("%s: inspected: %s; opened: %s %s"):format(context,
     found and found[1] and found[1].text or tostring(text or code or "sound"), tostring(why or "well"), tostring(what)))
   return sound
 end
 
-describe("a folder that is looked at", function()
+describe("a folder that is inspected", function()
   for _, killed in ipairs { false, true } do
     it("is judged as a start would, after a " .. (killed and "kill" or "clean stop"), function()
       local top = cluster.folder()

@@ -73,7 +73,7 @@ describe("the journal", function()
     assert.are.equal(string.pack("<c4I4I4I4I8I8I8I8", "mcJ1", 512, 1024, 2, 564, 3, 2, 1), after[CLOSED]:sub(513, 560))
     assert.are.equal(after[CLOSED]:sub(513, 512 + 56), after[CLOSED]:sub(1536 - 63, 1536 - 8))
     assert.are.equal(state.log[3].payload, after[CLOSED]:sub(512 + 56 + 72 + 1, 512 + 56 + 72 + 400))
-    assert.are.equal(1536, (string.unpack("<I4", after[support.MARK], 73)))
+    assert.are.equal(1536, (string.unpack("<I4", after[support.WATERMARK], 73)))
     disk:power_cut "all"
     s:close()
     s = assert(open(disk))
@@ -105,7 +105,7 @@ describe("the journal", function()
     assert.are.equal(5, last_of(disk:image()))
   end)
 
-  it("gives up its spare file when the database has no room", function()
+  it("gives up its spare file when the database has no space", function()
     local disk, s = filled(3, { 10, 10 })
     assert.are.equal(2, (files_of(disk)))
     disk:fail("full", 1)
@@ -199,7 +199,7 @@ describe("a damaged journal", function()
 
   it("is refused without a watermark too, except in its last batch", function()
     for at = 0, 1535 do
-      local last, code = last_of(with(with(image, support.MARK, nil), OPEN, flip(image[OPEN], at)))
+      local last, code = last_of(with(with(image, support.WATERMARK, nil), OPEN, flip(image[OPEN], at)))
       assert.are.equal(at < 1024 and "corrupt" or 7, last or code, at)
     end
   end)
@@ -212,7 +212,7 @@ describe("a damaged journal", function()
         assert(text:find(name, 1, true) and text:find("move", 1, true), text)
       end
     end
-    expect.failure("corrupt", last_of(with(with(image, support.MARK, nil), OPEN, image[OPEN]:sub(1, 1024))))
+    expect.failure("corrupt", last_of(with(with(image, support.WATERMARK, nil), OPEN, image[OPEN]:sub(1, 1024))))
     for i = 1, 5 do
       local older = with(image, support.DATABASE, images[i][support.DATABASE])
       expect.failure("corrupt", last_of(with(older, support.WAL, images[i][support.WAL])))

@@ -72,7 +72,7 @@ describe("after a power loss, batches that the synced watermark covers", functio
   end)
 
   it("are refused if the seal is lost too", function()
-    expect.failure("corrupt", start(with(zeroed(image), support.MARK, image[support.MARK]:sub(1, 72))))
+    expect.failure("corrupt", start(with(zeroed(image), support.WATERMARK, image[support.WATERMARK]:sub(1, 72))))
   end)
 
   it("cost one sync of the watermark, and none while nothing changes", function()
@@ -182,12 +182,12 @@ end)
 
 describe("a lost watermark", function()
   local image, state = after_power_loss(batches)
-  local watermark = image[support.MARK]:sub(1, 72) -- without the seal
+  local watermark = image[support.WATERMARK]:sub(1, 72) -- without the seal
 
   local losses = { deleted = false, emptied = "", cut = watermark:sub(1, 40), damaged = flip(watermark, 30) }
   for what, bytes in pairs(losses) do
     it("(" .. what .. ") is reported as an unknown loss, until an entry of a later term", function()
-      local found, files = start(with(zeroed(image), support.MARK, bytes or nil))
+      local found, files = start(with(zeroed(image), support.WATERMARK, bytes or nil))
       assert.are.same({ 1, 3, UNKNOWN }, found)
       local now = support.after(state, { { truncate_from = 2 } })
       files = select(2, start(files, function(s)

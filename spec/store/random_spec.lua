@@ -98,7 +98,7 @@ local function live(seed)
   return seen
 end
 
-both("a store that lives long on a bad disk", function()
+both("a store that runs long on a bad disk", function()
   it("always has what it acknowledged, and never takes a torn write for damage", function()
     local total = {}
     for seed = 1, SEEDS do

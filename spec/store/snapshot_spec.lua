@@ -347,7 +347,7 @@ describe("a snapshot taken", function()
     s:close()
   end)
 
-  it("finds no room when many are kept, and does when one is forgotten", function()
+  it("finds no space when many are kept, and does when one is forgotten", function()
     local disk = support.disk(3)
     local s, model = with_log(disk, 20)
     for index = 1, 8 do take(s, model, index, 10) end
@@ -379,7 +379,7 @@ describe("a snapshot taken", function()
     s:close()
   end)
 
-  it("is given up on a full disk, its file deleted, and taken again when there is room", function()
+  it("is given up on a full disk, its file deleted, and taken again when there is space", function()
     local disk = support.disk(4)
     local s, model = with_log(disk, 5)
     disk:fail("full", 3)

@@ -364,9 +364,9 @@ describe("the bytes of the watermark and of meta rows", function()
       return "6d634131" .. ("00"):rep(16) .. stopped .. ("00"):rep(19) .. "b0c8ea12102128eb" .. ("00"):rep(16) ..
         checksum
     end
-    assert.are.equal(watermark("00", "d38ac1eccace2202"), hex(disk:image()[support.MARK]))
+    assert.are.equal(watermark("00", "d38ac1eccace2202"), hex(disk:image()[support.WATERMARK]))
     s:close()
-    assert.are.equal(watermark("01", "bc3eecfe9d3a7912"), hex(disk:image()[support.MARK]))
+    assert.are.equal(watermark("01", "bc3eecfe9d3a7912"), hex(disk:image()[support.WATERMARK]))
   end)
 
   it("are these for an identity", function()

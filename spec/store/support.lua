@@ -10,7 +10,7 @@ local M = {}
 M.FOLDER = "/data/n1"
 M.DATABASE = M.FOLDER .. "/moonclave.db"
 M.WAL = M.FOLDER .. "/moonclave.db-wal"
-M.MARK = M.FOLDER .. "/acknowledged"
+M.WATERMARK = M.FOLDER .. "/acknowledged"
 M.CONFIGURATION_BYTES = string.rep("c", 300)
 
 -- A journal from the first append on, in segments of four batches.

@@ -246,7 +246,7 @@ end
 -- ---- the cluster ----
 
 -- ids; run (those that exist as cores: the spec plays the others; all when absent); members (as for configuration;
--- the ids when absent); blank: by id, those that do not know them; settings, and settings_of: by id;
+-- the ids when absent); uninitialized: by id, those that do not know them; settings, and settings_of: by id;
 -- disks: by id { term=, vote=, log=, compacted= }
 -- (a snapshot of that index is there, and nothing of the log before it); rates: by id, how fast its clock runs
 function Cluster.new(options)
@@ -265,7 +265,7 @@ function Cluster.new(options)
       rate = options.rates and options.rates[id] or 1,
       disk = { term = disk.term or 0, vote = disk.vote or "", incarnation = disk.incarnation,
         log = table.move(log, 1, #log, 1, {}),
-        configuration = options.blank and options.blank[id] and "" or configuration,
+        configuration = options.uninitialized and options.uninitialized[id] and "" or configuration,
         base = { index = 0, term = 0, chain = 0 }, snapshots = {} } }, Server)
     if disk.compacted then server:begin_compacted(disk.compacted) end
     local last = server.disk.log[#server.disk.log]

@@ -82,7 +82,7 @@ return function(bug)
   -- {a, d, e} of five and {b, c} of three.
   bug(15, "a leader changes nothing before it has committed an entry of its term",
     { "changed_too_early" }, function()
-    local c = Cluster.new { ids = { "a", "b", "c", "d", "e" }, members = { "a", "b", "c", "d" }, blank = { e = true } }
+    local c = Cluster.new { ids = { "a", "b", "c", "d", "e" }, members = { "a", "b", "c", "d" }, uninitialized = { e = true } }
     c:elect "a"
     c:advance(HEARTBEAT)
     c:isolate "a"
@@ -313,7 +313,7 @@ return function(bug)
   end)
 
   bug(nil, "a leader that was alone gives its second voter the time to answer", { "new_voter_missed" }, function()
-    local c = Cluster.new { ids = { "a", "b" }, members = { "a" }, blank = { b = true } }
+    local c = Cluster.new { ids = { "a", "b" }, members = { "a" }, uninitialized = { b = true } }
     c:settle()
     c:advance(5 * T)
     assert.equal("ok", (c.a:configure({ "a", "b" }, { forced = true })))

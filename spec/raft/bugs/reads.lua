@@ -135,7 +135,7 @@ return function(bug)
     assert.same({ "append_result", "a", 2, false }, { refused.type, refused.to, refused.term, refused.success })
     c.a:read(3)
     c:settle()
-    assert.equal(2, c.a.reads[3]) -- round 1 of this life
+    assert.equal(2, c.a.reads[3]) -- round 1 of this boot
     c:isolate "a"
     c:timeout "c"
     c:settle()
@@ -227,7 +227,7 @@ return function(bug)
     end
   end)
 
-  bug(nil, "a voter keeps a word that it gave under the settings of its former life", { "word_forgotten" }, function()
+  bug(nil, "a voter keeps a promise that it gave under other settings, before a restart", { "word_forgotten" }, function()
     for _, now in ipairs { { leases = true, election_timeout_us = T // 4 }, { leases = false } } do
       local c = led { leases = true }
       for name, value in pairs(now) do c.b.settings[name] = value end

@@ -12,7 +12,7 @@ end
 -- Four entries; a snapshot of the third is taken; one of entry 20 comes in from a leader, and is installed. Each step
 -- with what must be there once it is acknowledged: the snapshot's index, and the log's last.
 local function install_story()
-  local entries = support.entries(support.blank(), 1, { 10, 20, 30, 400 })
+  local entries = support.entries(support.uninitialized(), 1, { 10, 20, 30, 400 })
   local own, theirs = meta_of(3, 1, entries[3].chain, 170), meta_of(20, 9, 1020, 200)
   local steps = {}
   local function step(snapshot, last, act) steps[#steps + 1] = { act = act, snapshot = snapshot, last = last } end
@@ -83,7 +83,7 @@ return function(bug)
   bug(39, "the end of the WAL is gone, with what was acknowledged, and the node went on without (at the store)",
     { "store_unmarked" }, function()
     local disk = support.disk(1)
-    local s, state = assert(support.open(disk)), support.blank()
+    local s, state = assert(support.open(disk)), support.uninitialized()
     assert(s:bootstrap(support.CONFIGURATION_BYTES, 4711))
     local sizes
     for _ = 1, 3 do

@@ -1,5 +1,4 @@
--- Edges of a snapshot that comes in: what is answered once, what is another snapshot, what changes nothing any more.
--- Each was a guard that nothing else missed (scripts/verify/mutants).
+-- A follower that receives a snapshot: what it answers, what counts as another snapshot, and what comes too late.
 local Cluster = require "support.raft_cluster"
 local follower = require("support.raft_snapshot_scene").follower
 local WANTED, INSTALLED, REFUSED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED
