@@ -323,13 +323,13 @@ return {
   ["raft/leader.c raft_receive_append_result never: raft->role != RAFT_LEADER"] = AFRESH,
   ["raft/leader.c raft_unreachable remove: raft->role != RAFT_LEADER"] = AFRESH,
   ["raft/configuration.c raft_configuration_copy never: to == from"] = CALLERS,
-  ["raft/configuration_bytes.c read_configuration never: !mp_read_map(reader, &count)"] =
+  ["raft/configuration.c read_configuration never: !mp_read_map(reader, &count)"] =
     "its version was found in it: it is a map",
-  ["raft/configuration_bytes.c read_configuration never: !mp_skip(reader, NULL)"] = "its version was read before",
-  ["raft/configuration_bytes.c read_addresses remove: mp_read_array(reader, &fields)"] =
+  ["raft/configuration.c read_configuration never: !mp_skip(reader, NULL)"] = "its version was read before",
+  ["raft/configuration.c read_addresses remove: mp_read_array(reader, &fields)"] =
     "what is no list has no three fields",
-  ["raft/configuration_bytes.c read_id remove: !mp_read_string(reader, &text)"] = "no string is no id, as an empty one",
-  ["raft/configuration_bytes.c read_text remove: text.size"] = "of no bytes none is zero",
+  ["raft/configuration.c read_id remove: !mp_read_string(reader, &text)"] = "no string is no id, as an empty one",
+  ["raft/configuration.c read_text remove: text.size"] = "of no bytes none is zero",
   ["raft/leader.c reader_of remove: token == 0"] = "a read has a token: they count from 1",
   ["raft/election.c ask_for_votes bound: i < raft->peers.count"] = SPARE,
   ["raft/leader.c forget_progress bound: i < raft->peers.count"] = SPARE,
