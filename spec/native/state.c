@@ -107,7 +107,7 @@ static int table_get(lua_State *L)
     return 1;
 }
 
-static int table_put(lua_State *L)
+static int l_table_put(lua_State *L)
 {
     struct state_table *table = to_table(L, 1);
     struct state *state = tree_of(L, 1);
@@ -126,11 +126,11 @@ static int table_put_record(lua_State *L)
     struct state_field fields[STATE_FIELDS_MAX];
     unsigned count = 0;
     for (lua_pushnil(L); lua_next(L, 3); lua_pop(L, 1)) {
-        if (count == STATE_FIELDS_MAX) return table_put(L);
+        if (count == STATE_FIELDS_MAX) return l_table_put(L);
         fields[count++] = (struct state_field){check_key(L, -2), tree_value(L, -1)};
     }
     struct state_table *record = state_build_record(fields, count, value_tag_of(L, 3) == VALUE_OBJECT);
-    if (!record) return table_put(L);
+    if (!record) return l_table_put(L);
     bool done = state_put(tree_of(L, 1), to_table(L, 1), check_key(L, 2), state_of_table(record));
     if (!done) state_discard(record);
     lua_pushboolean(L, done);
@@ -153,7 +153,7 @@ static int table_make(lua_State *L)
     return 1;
 }
 
-static int table_permute(lua_State *L)
+static int l_table_permute(lua_State *L)
 {
     struct state_table *table = to_table(L, 1);
     lua_Unsigned count = lua_rawlen(L, 2);
@@ -227,7 +227,7 @@ struct scan {
     struct tree_range options;
 };
 
-static int scan_next(lua_State *L)
+static int l_scan_next(lua_State *L)
 {
     struct scan *scan = lua_touserdata(L, lua_upvalueindex(1));
     struct state_key key;
@@ -250,7 +250,7 @@ static int table_scan(lua_State *L)
     lua_pushvalue(L, 3);
     lua_getiuservalue(L, 1, 1);
     lua_pushvalue(L, 1);
-    lua_pushcclosure(L, scan_next, 3);
+    lua_pushcclosure(L, l_scan_next, 3);
     return 1;
 }
 
@@ -491,12 +491,12 @@ static int process_us(lua_State *L)
 int luaopen_native_state(lua_State *L)
 {
     static const luaL_Reg table_methods[] = {
-        {"get", table_get},         {"put", table_put},       {"make", table_make},
-        {"permute", table_permute}, {"count", table_count},   {"length", table_length},
-        {"depth", table_depth},     {"alive", table_alive},   {"is_object", table_is_object},
-        {"encode", table_encode},   {"scan", table_scan},     {"tag", table_tag},
-        {"below", table_below},     {"key_at", table_key_at}, {"put_record", table_put_record},
-        {"release", table_gc},      {"__gc", table_gc},       {NULL, NULL},
+        {"get", table_get},           {"put", l_table_put},     {"make", table_make},
+        {"permute", l_table_permute}, {"count", table_count},   {"length", table_length},
+        {"depth", table_depth},       {"alive", table_alive},   {"is_object", table_is_object},
+        {"encode", table_encode},     {"scan", table_scan},     {"tag", table_tag},
+        {"below", table_below},       {"key_at", table_key_at}, {"put_record", table_put_record},
+        {"release", table_gc},        {"__gc", table_gc},       {NULL, NULL},
     };
     static const luaL_Reg tree_methods[] = {
         {"begin", tree_begin},       {"commit", tree_commit},

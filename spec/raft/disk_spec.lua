@@ -109,7 +109,7 @@ describe("a restart", function()
     for _, server in ipairs(c.servers) do server:restart() end
     c:drop()
     c:advance(5 * T)
-    assert.equal(7, c:scenes.leader():status().commit_index)
+    assert.equal(7, c:leader():status().commit_index)
     for _, server in ipairs(c.servers) do
       assert.equal(7, server.applied)
       for i = 1, 5 do assert.equal("x" .. i, server.disk.log[i + 1].payload) end
@@ -263,7 +263,7 @@ describe("a full disk", function()
     c.a.full = true
     c.a:propose "x"
     c:advance(6 * T)
-    local leader = c:scenes.leader()
+    local leader = c:leader()
     assert(leader and leader.id ~= "a")
     assert.equal("ok", (leader:propose "y"))
     c:settle()
@@ -436,7 +436,8 @@ end)
 describe("the owner", function()
   it("is told the role at the start, and every change of role or term", function()
     local uninitialized = Cluster.new { ids = { "x" }, members = false }
-    assert.same({ "follower", 0, "" }, { uninitialized.x.role_told.role, uninitialized.x.role_told.term, uninitialized.x.role_told.leader })
+    local role = uninitialized.x.role_told
+    assert.same({ "follower", 0, "" }, { role.role, role.term, role.leader })
     local c = played()
     c:timeout "a"
     assert.same({ "pre-candidate", 0 }, { c.a.role_told.role, c.a.role_told.term })

@@ -22,7 +22,7 @@ describe("an election", function()
       for i = 1, size do ids[i] = "n" .. i end
       local c = Cluster.new { ids = ids, seed = size }
       c:advance(6 * T)
-      local leader = c:scenes.leader()
+      local leader = c:leader()
       assert(leader, size .. " servers elect nobody")
       for _, server in ipairs(c.servers) do
         assert.equal(leader.id, server:status().leader)
@@ -37,7 +37,7 @@ describe("an election", function()
     local c = scenes.elected()
     c.a:crash()
     c:advance(4 * T)
-    local leader = c:scenes.leader()
+    local leader = c:leader()
     assert(leader and leader.id ~= "a")
     c.a:restart()
     c:advance(2 * HEARTBEAT)
@@ -83,7 +83,7 @@ describe("an election", function()
     c:timeout "a"
     c:timeout "b"
     c:settle()
-    local leader = c:scenes.leader()
+    local leader = c:leader()
     assert(leader)
     for _, server in ipairs(c.servers) do assert.equal(leader.id, server:status().leader) end
   end)
@@ -334,12 +334,12 @@ describe("pre-vote", function()
       c:timeout(first)
       c:settle()
       for _ = 1, 3 do
-        if not c:scenes.leader() then
+        if not c:leader() then
           c:timeout "a"
           c:settle()
         end
       end
-      assert.equal("a", c:scenes.leader().id)
+      assert.equal("a", c:leader().id)
       c:advance(2 * HEARTBEAT)
       assert.same(Cluster.terms(c.a.disk.log), Cluster.terms(c.b.disk.log))
       c:close()
@@ -412,7 +412,7 @@ describe("stickiness", function()
     c:elect "a"
     c:heal()
     c:advance(6 * T)
-    local leader = c:scenes.leader()
+    local leader = c:leader()
     for _, server in ipairs(c.servers) do assert.equal(leader.id, server:status().leader) end
     assert(leader:status().term > 7)
   end)

@@ -258,7 +258,8 @@ function Cluster.new(options)
   for _, id in ipairs(options.run or options.ids) do
     local disk = options.disks and options.disks[id] or {}
     local log = disk.log or {}
-    local settings = { election_timeout_us = Cluster.T, heartbeat_us = Cluster.HEARTBEAT, log_cache_bytes_max = 1 << 20 }
+    local settings = { election_timeout_us = Cluster.T, heartbeat_us = Cluster.HEARTBEAT,
+      log_cache_bytes_max = 1 << 20 }
     for name, value in pairs(options.settings or {}) do settings[name] = value end
     for name, value in pairs(options.settings_of and options.settings_of[id] or {}) do settings[name] = value end
     local server = setmetatable({ id = id, cluster = self, settings = settings, steps = 0, persists = 0,

@@ -82,7 +82,8 @@ return function(bug)
   -- {a, d, e} of five and {b, c} of three.
   bug(15, "a leader changes nothing before it has committed an entry of its term",
     { "changed_too_early" }, function()
-    local c = Cluster.new { ids = { "a", "b", "c", "d", "e" }, members = { "a", "b", "c", "d" }, uninitialized = { e = true } }
+    local c = Cluster.new { ids = { "a", "b", "c", "d", "e" }, members = { "a", "b", "c", "d" },
+      uninitialized = { e = true } }
     c:elect "a"
     c:advance(HEARTBEAT)
     c:isolate "a"

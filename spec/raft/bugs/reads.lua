@@ -227,7 +227,7 @@ return function(bug)
     end
   end)
 
-  bug(nil, "a voter keeps a promise that it gave under other settings, before a restart", { "word_forgotten" }, function()
+  bug(nil, "a restarted voter keeps a promise that it gave under other settings", { "word_forgotten" }, function()
     for _, now in ipairs { { leases = true, election_timeout_us = T // 4 }, { leases = false } } do
       local c = led { leases = true }
       for name, value in pairs(now) do c.b.settings[name] = value end
