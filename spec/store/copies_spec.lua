@@ -7,7 +7,7 @@ local SNAPSHOT = support.FOLDER .. "/snapshot-0"
 -- The files after a kill and after a graceful stop, twice: the older ones, and the present ones with what they hold.
 local function two_runs()
   local disk = support.disk(3)
-  local s, state = assert(support.open(disk)), support.blank()
+  local s, state = assert(support.open(disk)), support.uninitialized()
   assert(s:bootstrap(support.CONFIGURATION_BYTES, 4711))
   state.cluster = 4711
   local function write(term)

@@ -182,7 +182,7 @@ describe("an I/O error after the commit is durable", function()
   local function prepared(seed)
     local disk = support.disk(seed)
     local s = assert(support.open(disk, {checkpoint_pages = 12}))
-    local state = support.blank()
+    local state = support.uninitialized()
     for _, size in ipairs{2000, 3000, 600} do
       local write = {entries = support.entries(state, 1, {size})}
       assert(s:persist{write})
@@ -334,7 +334,7 @@ both("a full disk at every write", function()
   it("stays up on a disk that is full for long, and finds nothing torn when space returns", function()
     local disk = support.disk(5)
     local s = assert(support.open(disk))
-    local state, refusals = support.blank(), 0
+    local state, refusals = support.uninitialized(), 0
     disk:quota(40000)
     for round = 1, 300 do
       local writes = {{entries = support.entries(state, 1, {100 + round % 7 * 90})}}

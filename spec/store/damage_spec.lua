@@ -26,7 +26,7 @@ end
 local function recycled_wal()
   local disk = support.disk(7)
   local s = assert(support.open(disk, {checkpoint_pages = 30}))
-  local state, states = support.blank(), {}
+  local state, states = support.uninitialized(), {}
   local function persist(...)
     local writes = {...}
     assert(s:persist(writes))
@@ -241,7 +241,7 @@ describe("a damaged database file", function()
   it("is found when an entry is read later, and the store stops", function()
     local disk = support.disk(4)
     local s = assert(support.open(disk))
-    local state = support.blank()
+    local state = support.uninitialized()
     for _ = 1, 100 do -- 4 MB: more than SQLite keeps in memory
       local writes = {{entries = support.entries(state, 1, {40000})}}
       assert(s:persist(writes))

@@ -20,7 +20,7 @@ end
 
 -- A running store after so many batches.
 local function filled(batches, sizes, changes)
-  local disk, state = support.disk(1), support.blank()
+  local disk, state = support.disk(1), support.uninitialized()
   local s = assert(open(disk, changes))
   for _ = 1, batches do append(s, state, sizes) end
   return disk, s, state
@@ -255,7 +255,7 @@ describe("a journal on a real disk", function()
   for what, harm in pairs { deleted = os.remove, truncated = function(path) cluster.write_file(path, "") end } do
     it("stops before it uses a spare file that was " .. what .. ", and starts again", function()
       cluster.in_folder(function(folder)
-        local s, state = open_in(folder), support.blank()
+        local s, state = open_in(folder), support.uninitialized()
         for _ = 1, 5 do append(s, state, { 10 }) end -- journal-0 is full
         harm(folder .. "/journal-1")
         local text = expect.failure("io_error", s:persist { { entries = support.entries(state, 1, { 10 }) } })
@@ -270,7 +270,7 @@ describe("a journal on a real disk", function()
 
   it("goes on if a closed segment has lost only its unused end", function()
     cluster.in_folder(function(folder)
-      local s, state = open_in(folder), support.blank()
+      local s, state = open_in(folder), support.uninitialized()
       for _ = 1, 2 do append(s, state, { 20000 }) end
       s:close()
       cluster.write_file(folder .. "/journal-0", cluster.read_file(folder .. "/journal-0"):sub(1, 30000))
@@ -282,7 +282,7 @@ describe("a journal on a real disk", function()
 
   it("is for its owner alone, and is read again", function()
     cluster.in_folder(function(folder)
-      local s, state = open_in(folder), support.blank()
+      local s, state = open_in(folder), support.uninitialized()
       for _ = 1, 20 do append(s, state, { 5000, 10 }) end
       s:close()
       local file = assert(uv.fs_stat(folder .. "/journal-0"))

@@ -22,7 +22,7 @@ end
 
 -- The files after `act(s, state)` in term 3, and a power loss.
 local function after_power_loss(act)
-  local disk, state = support.disk(1), support.blank()
+  local disk, state = support.disk(1), support.uninitialized()
   local s = assert(support.open(disk, OPTIONS))
   assert(s:persist { { hard_state = { term = 3, vote = "n2" } } })
   act(s, state)
@@ -76,7 +76,7 @@ describe("after a power loss, batches that the synced watermark covers", functio
   end)
 
   it("cost one sync of the watermark, and none while nothing changes", function()
-    local its_disk, state = support.disk(1), support.blank()
+    local its_disk, state = support.disk(1), support.uninitialized()
     local s = assert(support.open(its_disk, OPTIONS))
     batches(s, state)
     local before = select(3, its_disk:counts())

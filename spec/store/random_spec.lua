@@ -27,7 +27,7 @@ local function live(seed)
   local random = math.random
   local disk = support.disk(seed)
   local s
-  local sure, maybe = support.blank(), nil -- what is there; or, if not, what else may be
+  local sure, maybe = support.uninitialized(), nil -- what is there; or, if not, what else may be
   local seen = {crash = 0, error = 0, full = 0, read_error = 0, power_cut = 0, kill = 0}
 
   local function die(power_may_go)

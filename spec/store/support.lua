@@ -37,7 +37,7 @@ function M.open(disk, changes)
   return store.open(options)
 end
 
-function M.blank()
+function M.uninitialized()
   return {term = 0, vote = "", cluster = 0, log = {}}
 end
 
@@ -75,7 +75,7 @@ end
 
 -- Elections, single entries, groups, big entries over many pages, truncations, votes without entries.
 function M.story()
-  local steps, state = {}, M.blank()
+  local steps, state = {}, M.uninitialized()
   local function add(step, new)
     steps[#steps + 1] = {step = step, state = new}
     state = new
@@ -208,7 +208,7 @@ end
 
 -- The states that may be there when `done` steps were acknowledged: the last one acknowledged, or the next one.
 function M.states(story, done)
-  local sure = done > 0 and story[done].state or M.blank()
+  local sure = done > 0 and story[done].state or M.uninitialized()
   return sure, story[done + 1] and story[done + 1].state or sure
 end
 
