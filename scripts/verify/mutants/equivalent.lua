@@ -280,15 +280,11 @@ return {
     "every type that is decoded has a row",
 
   -- ---- raft ----
-  ["raft/raft.c raft_arena_entries bound: arena->entry_capacity < count"] = MEMORY,
   ["raft/configuration.c raft_quorum_index bound: capacity > VOTERS_ON_STACK"] = MEMORY,
   ["raft/configuration.c insert bound: values[count - 1] < value"] = EQUAL,
   ["raft/configuration.c raft_quorum_index bound: old_voters > 0"] = "without old voters it is the largest value",
   ["raft/configuration.c raft_quorum_index remove: old_voters > 0"] = "without old voters it is the largest value",
   ["raft/configuration.c parse_address remove: raft_address_split(text, host, port)"] = "a port that was not read is 0",
-  ["raft/gate.c fill_entries bound: write->entry_capacity < write->entry_count"] = MEMORY,
-  ["raft/gate.c drop_entries negate: write->entry_capacity <= ENTRIES_KEPT_MAX"] = MEMORY,
-  ["raft/gate.c drop_entries bound: write->entry_capacity <= ENTRIES_KEPT_MAX"] = MEMORY,
   ["raft/log.c raft_log_slice bound: last - first + 1 < until_wrap"] = EQUAL,
   ["raft/reads.c raft_advance_reads bound: reads->asked.count > 0"] = "where nothing is asked nothing is answered",
   ["raft/raft.c on_receive bound: (size_t)message->type >= sizeof rows / sizeof *rows"] =
@@ -296,7 +292,6 @@ return {
   ["raft/election.c goes_before bound: a->priority > b->priority"] = "the priorities differ here",
   ["raft/election.c goes_before bound: strcmp(one->text, other->text) < 0"] = "no server is compared with itself",
   ["raft/raft.c trim_unneeded bound: unneeded > SPARE_ENTRIES"] = EQUAL,
-  ["raft/election.c up_to_date bound: request->last_term > last_term"] = "they differ here",
   ["raft/leader.c raft_advance_commit never: raft->role != RAFT_LEADER"] = CALLERS,
   ["raft/election.c has_granted remove: peer"] = "every voter but oneself is a peer",
   ["raft/gate.c has_unwritten remove: given->last > given->index"] =
@@ -341,7 +336,6 @@ return {
   ["raft/follower.c skip_known never: entry->index > raft->log.last_index"] =
     "no term is known there: it differs, and is not committed",
   ["raft/configuration.c raft_address_split never: !colon"] = "a host that ends at nothing is empty",
-  ["raft/gate.c drop_entries never: write->entry_capacity <= ENTRIES_KEPT_MAX"] = MEMORY,
   ["raft/log.c raft_log_trim bound: log->tail_count > 0"] = "an empty tail weighs nothing",
   ["raft/raft.c check never: i < raft->peers.count"] = "it is there for assertions",
   ["raft/leader.c sendable never: peer->progress == RAFT_PROBE"] = "a probe has nothing in flight: its window is open",
@@ -367,8 +361,6 @@ return {
     "an entry that is committed has the leader's term: it is here by that too",
   ["raft/log.c raft_log_keep_payload never: payload->blob || payload->bytes.size == 0"] =
     "a copy is as good as a reference",
-  ["raft/log.c run_of bound: log->runs[high].first <= index"] = "a shortcut: the search finds the same run",
-  ["raft/log.c run_of never: log->runs[high].first <= index"] = "a shortcut: the search finds the same run",
   ["raft/log.c raft_log_term_at bound: index < log->base.index"] = "the base's index is answered above",
   ["raft/log.c forget_configurations bound: log->configurations[count].index <= upto"] =
     "it is kept twice then, as the snapshot's and as the log's: whoever asks is told the same",
