@@ -27,7 +27,10 @@ static struct sim_node *node_at(struct sim *sim, unsigned node)
 
 uint64_t sim_ask(struct sim *sim, unsigned node, const struct sim_ask *ask)
 {
-    return node_up(node_at(sim, node)) ? clients_ask(sim, node, ask) : 0;
+    if (!node_up(node_at(sim, node))) return 0;
+    uint64_t number = clients_send(sim, ask, 0, node, 0);
+    world_push_to(&sim->nodes[node], 0, EVENT_SUBMIT, number);
+    return number;
 }
 
 bool sim_live(struct sim *sim, unsigned number, struct slice body)

@@ -2,7 +2,6 @@
  * Produces the moments listed in moment.h: some are reported by the code that causes them, others are found by
  * comparing.
  */
-
 #include "sim/internal.h"
 
 #include <string.h>

@@ -15,7 +15,6 @@
 #include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
-#include <string.h>
 
 #define PATIENCE 60                  /* election timeouts, for all nodes to connect */
 #define NEVER    (UINT64_C(1) << 40) /* bytes of log, before a snapshot is taken */

@@ -3,7 +3,6 @@
 #include "native/sim/extension.h"
 
 #include "base/memory.h"
-#include "base/msgpack/mp.h"
 
 static void prepare(struct sim *sim)
 {

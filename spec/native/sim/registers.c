@@ -12,7 +12,6 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 
-#include <assert.h>
 #include <string.h>
 
 #define SLICES_MAX 6 /* of an upgrade */

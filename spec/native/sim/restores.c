@@ -11,10 +11,8 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "raft/snapshot_meta.h"
 
 #include <inttypes.h>
-#include <string.h>
 
 enum { STEP_BEGIN, STEP_CHUNK, STEP_COMMIT, STEP_ABORT };
 

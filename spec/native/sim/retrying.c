@@ -17,7 +17,6 @@
 #include "base/msgpack/mp.h"
 
 #include <assert.h>
-#include <inttypes.h>
 #include <string.h>
 
 #define RETRYING  300 /* permille of the seeds: some clients have sessions or use keys */

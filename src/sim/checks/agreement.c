@@ -30,8 +30,7 @@ static bool stays_out(const struct sim_node *node, const struct raft_configurati
     struct raft_status status = node_status(node);
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *other = &sim->nodes[n];
-        const struct raft_server *known = configuration_names(status.configuration, other);
-        if (known && configuration_names(now, other)) return false;
+        if (configuration_names(status.configuration, other) && configuration_names(now, other)) return false;
     }
     return true;
 }

@@ -12,24 +12,26 @@
 
 enum { ROLE_UNINITIALIZED = RAFT_LEADER + 1, ROLES };
 
-enum received {
-    GETS_PRE_VOTE_REQUEST,
-    GETS_VOTE_REQUEST,
-    GETS_PRE_VOTE_GRANTED,
-    GETS_PRE_VOTE_REFUSED,
-    GETS_VOTE_GRANTED,
-    GETS_VOTE_REFUSED,
-    GETS_ENTRIES,
-    GETS_HEARTBEAT,
-    GETS_ACK,
-    GETS_CONFLICT,
-    GETS_TIMEOUT_NOW,
-    GETS_READ_INDEX,
-    GETS_READ_INDEX_RESULT,
-    GETS_CHUNK,
-    GETS_CHUNK_RESULT,
-    RECEIVED
-};
+#define RECEIVED_TABLE(X) \
+    X(PRE_VOTE_REQUEST, "a pre-vote request") \
+    X(VOTE_REQUEST, "a vote request") \
+    X(PRE_VOTE_GRANTED, "a pre-vote") \
+    X(PRE_VOTE_REFUSED, "a refused pre-vote") \
+    X(VOTE_GRANTED, "a vote") \
+    X(VOTE_REFUSED, "a refused vote") \
+    X(ENTRIES, "entries") \
+    X(HEARTBEAT, "a heartbeat") \
+    X(ACK, "an ack") \
+    X(CONFLICT, "a conflict") \
+    X(TIMEOUT_NOW, "a timeout-now") \
+    X(READ_INDEX, "a read-index") \
+    X(READ_INDEX_RESULT, "a read-index result") \
+    X(CHUNK, "a snapshot's chunk") \
+    X(CHUNK_RESULT, "a snapshot's result")
+
+#define X(name, text) GETS_##name,
+enum received { RECEIVED_TABLE(X) RECEIVED };
+#undef X
 
 enum { PROGRESS_PROBE, PROGRESS_REPLICATE, PROGRESS_SNAPSHOT, PROGRESSES };
 enum { WINDOW_EMPTY, WINDOW_PARTLY, WINDOW_FULL, WINDOWS };
@@ -135,23 +137,9 @@ static const char *role_text(unsigned role)
 
 bool sim_cell_name(unsigned cell, char *name, size_t size, bool *expected)
 {
-    static const char *const received[RECEIVED] = {
-        "a pre-vote request",
-        "a vote request",
-        "a pre-vote",
-        "a refused pre-vote",
-        "a vote",
-        "a refused vote",
-        "entries",
-        "a heartbeat",
-        "an ack",
-        "a conflict",
-        "a timeout-now",
-        "a read-index",
-        "a read-index result",
-        "a snapshot's chunk",
-        "a snapshot's result",
-    };
+#define X(name, text) text,
+    static const char *const received[RECEIVED] = {RECEIVED_TABLE(X)};
+#undef X
     static const char *const progress[PROGRESSES] = {"probed", "replicated to", "sent a snapshot"};
     static const char *const windows[WINDOWS] = {"nothing under way", "window partly used", "window full"};
     static const char *const configurations[CONFIGURATIONS] = {"first", "committed", "uncommitted", "joint"};

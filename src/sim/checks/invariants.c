@@ -449,6 +449,7 @@ void check_node(struct sim_node *node)
         violate(sim, node, "term_monotonic", "term %" PRIu64 " after %" PRIu64, status.term, watch->term);
     bool still_leads = status.role == RAFT_LEADER && watch->role == RAFT_LEADER && status.term == watch->term;
     if (status.role == RAFT_LEADER && !still_leads) {
+        watch->led_us = sim->world.now_us;
         check_role(node, RAFT_LEADER, status.term);
         memset(watch->match, 0, sizeof watch->match);
         memset(watch->match_of, 0, sizeof watch->match_of);
@@ -470,8 +471,7 @@ void check_node(struct sim_node *node)
     check_transfer(node, &status);
     if (sim->extension) sim->extension->called(node);
     cover_node(node, &status);
-    if (status.role == RAFT_LEADER && (watch->role != RAFT_LEADER || watch->term != status.term))
-        watch->led_us = node->sim->world.now_us;
+
     watch->term = status.term;
     watch->role = status.role;
     watch->commit = status.commit_index;
@@ -485,7 +485,6 @@ void check_apply(struct sim_node *node, const struct machine_entry *entry, uint6
 {
     struct sim *sim = node->sim;
     const struct raft *raft = host_raft(node->host);
-    struct sim_index_record *record = ledger_record(&sim->ledger, entry->index);
     trace_event(sim, TRACE_APPLY, node->number, entry->index, state_hash);
     TRACE(sim, node, "applies %" PRIu64 ", state %016" PRIx64, entry->index, state_hash);
     RECORD(node->sim, node, apply, .number = entry->index, .values = {state_hash}, .body = body);
@@ -497,7 +496,7 @@ void check_apply(struct sim_node *node, const struct machine_entry *entry, uint6
     ledger_follow(node); /* marks entries that must not run */
     check_budget(node, entry->index);
     check_code(node, entry->index);
-    record = ledger_record(&sim->ledger, entry->index);
+    struct sim_index_record *record = ledger_record(&sim->ledger, entry->index);
     for (raft_index index = node->machine.applied + 1; index <= entry->index; index++) {
         const struct sim_entry *known = ledger_entry(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index));
         bool command = known && known->type == RAFT_COMMAND && !sim->ledger.records[index].skipped;

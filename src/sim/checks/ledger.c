@@ -154,3 +154,10 @@ raft_index ledger_match(const struct sim_ledger *ledger, raft_term term, const s
     while (index > 0 && ledger_leader_term_at(ledger, term, index) != disk_term(disk, index)) index--;
     return index;
 }
+
+const struct sim_taken *ledger_taken(const struct sim_ledger *ledger, raft_index index)
+{
+    size_t at = ledger->taken_count;
+    while (at > 0 && ledger->taken[at - 1].meta.index > index) at--;
+    return at > 0 && ledger->taken[at - 1].meta.index == index ? &ledger->taken[at - 1] : NULL;
+}

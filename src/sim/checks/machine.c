@@ -300,12 +300,6 @@ static const struct state *watch_state(void *context)
     return fsm_state(((struct sim_machine *)context)->fsm);
 }
 
-static void watch_encode(void *context, struct buffer *out)
-{
-    struct sim_machine *machine = context;
-    machine->inner.encode(machine->inner.context, out);
-}
-
 void machine_begin(struct sim_machine *machine, struct sim_node *node, struct machine *table)
 {
     *machine = (struct sim_machine){.node = node, .due_ms = MACHINE_NEVER};
@@ -325,7 +319,6 @@ void machine_begin(struct sim_machine *machine, struct sim_node *node, struct ma
         .upgrade_end = watch_upgrade_end,
         .query = watch_query,
         .hash = watch_hash,
-        .encode = watch_encode,
         .bytes = machine->inner.bytes ? watch_bytes : NULL,
         .state = machine->fsm ? watch_state : NULL,
         .snapshot_begin = watch_snapshot_begin,

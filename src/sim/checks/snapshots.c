@@ -7,7 +7,6 @@
 #include "sim/internal.h"
 
 #include "base/memory.h"
-#include "raft/snapshot_meta.h"
 
 #include <inttypes.h>
 
@@ -241,13 +240,4 @@ raft_index check_restored(struct sim_node *node, const struct machine_entry *ent
             " ms",
             index, hash, entry->time_ms, taken->meta.state_hash, time_ms);
     return last;
-}
-
-/* ---- the ledger's ---- */
-
-const struct sim_taken *ledger_taken(const struct sim_ledger *ledger, raft_index index)
-{
-    size_t at = ledger->taken_count;
-    while (at > 0 && ledger->taken[at - 1].meta.index > index) at--;
-    return at > 0 && ledger->taken[at - 1].meta.index == index ? &ledger->taken[at - 1] : NULL;
 }

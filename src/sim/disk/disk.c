@@ -37,8 +37,7 @@ static void op_free(struct sim_disk_op *op)
 
 static void forget_ops(struct sim_disk *disk)
 {
-    for (size_t i = 0; i < disk->count; i++) op_free(&disk->ops[i]);
-    disk->count = 0;
+    while (disk->count > 0) op_free(&disk->ops[--disk->count]);
 }
 
 void disk_deinit(struct sim_disk *disk)
@@ -79,8 +78,7 @@ bool disk_begin(struct sim_node *node)
         return false;
     }
     snapshots_begin(node);
-    disk->batch = 0;
-    disk->refusing = false;
+    assert(disk->batch == 0 && !disk->refusing);
     disk->retries = false;
     disk->sequence = 0;
     disk->report_us = 0;
@@ -88,11 +86,6 @@ bool disk_begin(struct sim_node *node)
     disk->fail_next = false;
     intend_durable(disk);
     return true;
-}
-
-const struct raft_durable *disk_found(const struct sim_node *node)
-{
-    return node->disk.real ? store_durable(node->disk.real->open) : NULL;
 }
 
 /* The node measures with its own clock, which may be fast, so slightly shorter times count, too. */
@@ -446,8 +439,9 @@ static void push_entry(struct raft_entry **entries, size_t *count, const struct 
     (*entries)[(*count)++] = *entry;
 }
 
-void disk_durable(const struct sim_disk *disk, struct raft_durable *durable)
+void disk_start_host(struct sim_node *node)
 {
+    const struct sim_disk *disk = &node->disk;
     const struct sim_log *log = &disk->log;
     struct raft_term_run *runs = NULL;
     struct raft_entry *configurations = NULL, *skips = NULL;
@@ -464,7 +458,7 @@ void disk_durable(const struct sim_disk *disk, struct raft_durable *durable)
         if (entry->type == RAFT_SKIP) push_entry(&skips, &skip_count, entry);
     }
     const struct raft_entry *last = log->count ? &log->entries[log->count - 1] : NULL;
-    *durable = (struct raft_durable){
+    struct raft_durable durable = {
         .hard_state = disk->hard_state,
         .last_index = log->count,
         .last_chain = last ? last->chain : 0,
@@ -478,11 +472,15 @@ void disk_durable(const struct sim_disk *disk, struct raft_durable *durable)
         .committed = disk->committed > snapshots->meta.index ? disk->committed : snapshots->meta.index,
     };
     if (base > 0)
-        durable->base = (struct raft_log_base){base, log->entries[base - 1].term, log->entries[base - 1].chain};
+        durable.base = (struct raft_log_base){base, log->entries[base - 1].term, log->entries[base - 1].chain};
     if (snapshots->meta.index > 0)
-        durable->snapshot = snapshots->meta;
+        durable.snapshot = snapshots->meta;
     else
-        durable->snapshot.configuration = disk_configuration(disk);
+        durable.snapshot.configuration = disk_configuration(disk);
+    host_start(node->host, disk->real ? store_durable(disk->real->open) : &durable);
+    memory_free(runs);
+    memory_free(configurations);
+    memory_free(skips);
 }
 
 raft_term disk_term(const struct sim_disk *disk, raft_index index)

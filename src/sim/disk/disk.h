@@ -113,9 +113,7 @@ void disk_note_read(void *context, uint64_t token, raft_index first, raft_index 
 void disk_note_snapshot(struct sim_node *node, const struct host_snapshot_job *job); /* copies the job */
 void disk_report_free(void *report);                                                 /* the data of a DISK_REPORT */
 
-/* Fills in what the model gives to a start. The caller frees runs, configurations and skips. */
-void disk_durable(const struct sim_disk *disk, struct raft_durable *durable);
-const struct raft_durable *disk_found(const struct sim_node *node); /* what the real store found; null: there is none */
+void disk_start_host(struct sim_node *node); /* calls host_start with what the real store or the model has durable */
 raft_term disk_term(const struct sim_disk *disk, raft_index index); /* in the log or under the snapshot; 0: missing */
 struct slice disk_configuration(const struct sim_disk *disk);       /* the first one; empty: none */
 /* Have writes lately been so slow that the node, as leader, may have transferred leadership? */

@@ -55,16 +55,6 @@ struct sim_file *snapshot_file_at(struct sim_snapshots *snapshots, raft_index in
 bool snapshot_switch_sound(struct sim_node *node, const struct sim_disk_op *op);
 void snapshot_switch(struct sim_node *node, const struct sim_disk_op *op); /* makes it durable in the model */
 
-/* ---- wal.c ---- */
-
-struct sim_wal {
-    uint32_t page_size, frames; /* frames: the committed ones */
-    uint8_t salt[8];
-};
-
-bool wal_read(struct slice bytes, struct sim_wal *wal);            /* false: the header is damaged */
-uint64_t wal_frame_at(const struct sim_wal *wal, uint32_t number); /* the offset of a frame, counted from 1 */
-
 /* ---- real.c, real_snapshot.c ---- */
 
 /* A summary of what a node has durable. The chain covers every entry. */
@@ -87,8 +77,6 @@ struct sim_damage {
     const char *file;
     uint64_t at;
     size_t size;
-    uint8_t before[SIM_SECTOR], after[SIM_SECTOR];
-    struct sim_wal wal; /* before the damage, if that is in the WAL */
 };
 
 struct sim_real {

@@ -13,7 +13,6 @@
 
 #include "base/hash.h"
 #include "base/memory.h"
-#include "raft/snapshot_meta.h"
 
 #include <assert.h>
 #include <inttypes.h>

@@ -19,6 +19,71 @@
 #define WATERMARK "/data/acknowledged"
 #define JOURNAL   "/data/journal-"
 
+/* ---- a WAL's frames, for faults to aim at: by SQLite's description, without the store's own reader ---- */
+
+#define HEADER 32
+#define FRAME  24
+
+struct sim_wal {
+    uint32_t page_size, frames; /* frames: the committed ones */
+    uint8_t salt[8];
+};
+
+/* Returns the offset of a frame. Frames count from 1. */
+static uint64_t wal_frame_at(const struct sim_wal *wal, uint32_t number)
+{
+    return HEADER + (uint64_t)(number - 1) * (FRAME + wal->page_size);
+}
+
+static uint32_t big(const uint8_t *at)
+{
+    return (uint32_t)at[0] << 24 | (uint32_t)at[1] << 16 | (uint32_t)at[2] << 8 | at[3];
+}
+
+/* Two running sums over pairs of words; the lowest bit of the file's first word gives their byte order. */
+static void sum(const uint8_t *header, const uint8_t *bytes, size_t size, uint32_t *a, uint32_t *b)
+{
+    bool swapped = !(header[3] & 1);
+    for (size_t i = 0; i < size; i += 8) {
+        uint32_t x = big(bytes + i), y = big(bytes + i + 4);
+        if (swapped) {
+            x = __builtin_bswap32(x);
+            y = __builtin_bswap32(y);
+        }
+        *a += x + *b;
+        *b += y + *a;
+    }
+}
+
+static bool continues(const uint8_t *header, const struct sim_wal *wal, const uint8_t *frame, const uint8_t *before)
+{
+    if (memcmp(frame + 8, wal->salt, sizeof wal->salt) != 0) return false;
+    uint32_t a = big(before), b = big(before + 4);
+    sum(header, frame, 8, &a, &b);
+    sum(header, frame + FRAME, wal->page_size, &a, &b);
+    return a == big(frame + 16) && b == big(frame + 20);
+}
+
+/* Finds the committed frames. Returns false if the header is damaged. */
+static bool wal_read(struct slice bytes, struct sim_wal *wal)
+{
+    *wal = (struct sim_wal){0};
+    if (bytes.size < HEADER || (big(bytes.data) & ~1U) != 0x377f0682U) return false;
+    wal->page_size = big(bytes.data + 8);
+    if (wal->page_size < 512 || wal->page_size > 65536) return false;
+    memcpy(wal->salt, bytes.data + 16, sizeof wal->salt);
+    const uint8_t *before = bytes.data + 24; /* the checksum that the first frame continues */
+    for (uint32_t number = 1; wal_frame_at(wal, number + 1) <= bytes.size; number++) {
+        const uint8_t *frame = bytes.data + wal_frame_at(wal, number);
+        if (big(frame) == 0 || !continues(bytes.data, wal, frame, before)) break;
+        if (big(frame + 4) != 0) wal->frames = number;
+        before = frame + 16;
+    }
+    return true;
+}
+
+/* ---- damage ---- */
+
 /* Any snapshot's file: the node's own, an incoming one, or an obsolete one. Null: there is none. */
 static const char *any_snapshot(struct sim_node *node)
 {
@@ -49,71 +114,65 @@ static const char *any_segment(struct sim_node *node)
     return count > 0 ? real->segment : NULL;
 }
 
-/* Damage from `from` on. false: the content is empty, or the damage would change nothing. */
-static bool draw_damage(struct sim_node *node, struct slice content, uint64_t from, struct sim_damage *damage)
+/* Damages a file at or after `from`. Returns false if the content is empty, or the drawn damage changes nothing. */
+static bool damage_at(struct sim_node *node, const char *file, struct slice content, uint64_t from)
 {
     struct sim *sim = node->sim;
+    struct sim_damage damage = {.file = file};
+    struct sim_wal wal = {0};
+    uint8_t after[SIM_SECTOR];
+    if (strcmp(file, WAL) == 0) wal_read(content, &wal);
     static const enum sim_damage_kind kinds[] = {DAMAGE_BIT, DAMAGE_BIT, DAMAGE_BYTE, DAMAGE_ZEROS, DAMAGE_COPY};
-    damage->kind = kinds[draw(sim, STREAM_FAULTS, sizeof kinds / sizeof *kinds)];
+    damage.kind = kinds[draw(sim, STREAM_FAULTS, sizeof kinds / sizeof *kinds)];
     if (content.size == 0) return false;
-    damage->at = from + draw(sim, STREAM_FAULTS, content.size - from);
-    if (damage->wal.frames > 1) { /* most often near the end, where it matters most */
-        uint64_t min = chance(sim, STREAM_FAULTS, 500) ? 0 : wal_frame_at(&damage->wal, damage->wal.frames - 1);
-        damage->at = draw_between(sim, STREAM_FAULTS, min, wal_frame_at(&damage->wal, damage->wal.frames + 1) - 1);
+    damage.at = from + draw(sim, STREAM_FAULTS, content.size - from);
+    if (wal.frames > 1) { /* most often near the end, where it matters most */
+        uint64_t min = chance(sim, STREAM_FAULTS, 500) ? 0 : wal_frame_at(&wal, wal.frames - 1);
+        damage.at = draw_between(sim, STREAM_FAULTS, min, wal_frame_at(&wal, wal.frames + 1) - 1);
     }
     uint64_t first_pages = 3 * (uint64_t)sim->plan.page_size; /* the schema, the log's root page, and term and vote */
-    if (strcmp(damage->file, DATABASE) == 0 && chance(sim, STREAM_FAULTS, 500))
-        damage->at = draw(sim, STREAM_FAULTS, first_pages < content.size ? first_pages : content.size);
-    damage->size = 1;
-    if (damage->kind == DAMAGE_ZEROS || damage->kind == DAMAGE_COPY) {
-        damage->at -= damage->at % SIM_SECTOR;
-        uint64_t left = content.size - damage->at;
-        damage->size = left < SIM_SECTOR ? (size_t)left : SIM_SECTOR;
+    if (strcmp(file, DATABASE) == 0 && chance(sim, STREAM_FAULTS, 500))
+        damage.at = draw(sim, STREAM_FAULTS, first_pages < content.size ? first_pages : content.size);
+    damage.size = 1;
+    if (damage.kind == DAMAGE_ZEROS || damage.kind == DAMAGE_COPY) {
+        damage.at -= damage.at % SIM_SECTOR;
+        uint64_t left = content.size - damage.at;
+        damage.size = left < SIM_SECTOR ? (size_t)left : SIM_SECTOR;
     }
-    memcpy(damage->before, content.data + damage->at, damage->size);
-    memcpy(damage->after, damage->before, damage->size);
-    switch (damage->kind) {
-    case DAMAGE_BIT: damage->after[0] = (uint8_t)(damage->after[0] ^ 1U << draw(sim, STREAM_FAULTS, 8)); break;
-    case DAMAGE_BYTE: damage->after[0] = (uint8_t)draw(sim, STREAM_FAULTS, 256); break;
-    case DAMAGE_ZEROS: memset(damage->after, 0, damage->size); break;
+    memcpy(after, content.data + damage.at, damage.size);
+    switch (damage.kind) {
+    case DAMAGE_BIT: after[0] = (uint8_t)(after[0] ^ 1U << draw(sim, STREAM_FAULTS, 8)); break;
+    case DAMAGE_BYTE: after[0] = (uint8_t)draw(sim, STREAM_FAULTS, 256); break;
+    case DAMAGE_ZEROS: memset(after, 0, damage.size); break;
     case DAMAGE_COPY: { /* a misdirected write */
         uint64_t other = draw(sim, STREAM_FAULTS, content.size / SIM_SECTOR + 1) * SIM_SECTOR;
-        if (other + damage->size > content.size) return false;
-        memcpy(damage->after, content.data + other, damage->size);
+        if (other + damage.size > content.size) return false;
+        memcpy(after, content.data + other, damage.size);
         break;
     }
     case DAMAGE_NONE:
     case DAMAGE_TAIL: break;
     }
-    return memcmp(damage->before, damage->after, damage->size) != 0;
-}
-
-static void strike(struct sim_node *node, const struct sim_damage *damage)
-{
-    struct sim_real *real = node->disk.real;
-    vfs_lossy_damage(real->vfs, damage->file, damage->at, slice_of(damage->after, damage->size));
-    real->damage = *damage;
-    trace_event(node->sim, TRACE_ROT, node->number, (uint64_t)damage->kind, damage->at);
-    TRACE(node->sim, node, "its disk rots: %s, %zu bytes at %" PRIu64 " (kind %d)", damage->file, damage->size,
-          damage->at, (int)damage->kind);
+    if (memcmp(content.data + damage.at, after, damage.size) == 0) return false;
+    vfs_lossy_damage(node->disk.real->vfs, file, damage.at, slice_of(after, damage.size));
+    node->disk.real->damage = damage;
+    trace_event(sim, TRACE_ROT, node->number, (uint64_t)damage.kind, damage.at);
+    TRACE(sim, node, "its disk rots: %s, %zu bytes at %" PRIu64 " (kind %d)", file, damage.size, damage.at,
+          (int)damage.kind);
+    return true;
 }
 
 static bool damage_file(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_real *real = node->disk.real;
-    struct sim_damage damage = {.kind = DAMAGE_NONE};
     static const char *const files[] = {DATABASE, DATABASE, WAL, WAL, WAL, WATERMARK};
-    damage.file = files[draw(sim, STREAM_FAULTS, sizeof files / sizeof *files)];
+    const char *file = files[draw(sim, STREAM_FAULTS, sizeof files / sizeof *files)];
     struct slice content;
     const char *snapshot = any_snapshot(node), *segment = any_segment(node);
-    if (segment && chance(sim, STREAM_FAULTS, 400)) damage.file = segment;
-    if (snapshot && chance(sim, STREAM_SNAPSHOTS, 300)) damage.file = snapshot;
-    if (!vfs_lossy_file_read(real->vfs, damage.file, &content)) return false;
-    if (strcmp(damage.file, WAL) == 0) wal_read(content, &damage.wal);
-    if (!draw_damage(node, content, 0, &damage)) return false;
-    strike(node, &damage);
-    return true;
+    if (segment && chance(sim, STREAM_FAULTS, 400)) file = segment;
+    if (snapshot && chance(sim, STREAM_SNAPSHOTS, 300)) file = snapshot;
+    return vfs_lossy_file_read(real->vfs, file, &content) && damage_at(node, file, content, 0);
 }
 
 bool disk_rot(struct sim_node *node)
@@ -152,7 +211,6 @@ static bool find_batch(struct slice *content, raft_index last, uint64_t *at)
 bool disk_rot_last_batch(struct sim_node *node)
 {
     struct sim_real *real = node->disk.real;
-    struct sim_damage damage = {.file = real->segment};
     struct slice content;
     const char *name;
     uint64_t at;
@@ -160,8 +218,7 @@ bool disk_rot_last_batch(struct sim_node *node)
         if (strncmp(name, JOURNAL, strlen(JOURNAL)) != 0 || !vfs_lossy_file_read(real->vfs, name, &content)) continue;
         if (!find_batch(&content, node->disk.log.count, &at)) continue;
         snprintf(real->segment, sizeof real->segment, "%s", name);
-        if (!draw_damage(node, content, at, &damage)) return false;
-        strike(node, &damage);
+        if (!damage_at(node, real->segment, content, at)) return false;
         node->disk.rotten = true;
         return true;
     }
@@ -182,17 +239,16 @@ bool disk_lose_tail(struct sim_node *node)
     struct sim_disk *disk = &node->disk;
     struct sim_real *real = disk->real;
     if (real) {
-        struct slice wal;
-        struct sim_damage damage = {.kind = DAMAGE_TAIL, .file = WAL};
-        if (!vfs_lossy_file_read(real->vfs, WAL, &wal) || !wal_read(wal, &damage.wal)) return false;
-        if (damage.wal.frames == 0) return false;
-        uint32_t lost = 1 + (uint32_t)draw(sim, STREAM_FAULTS, damage.wal.frames < 8 ? damage.wal.frames : 8);
-        damage.at = wal_frame_at(&damage.wal, damage.wal.frames + 1 - lost);
+        struct slice content;
+        struct sim_wal wal;
+        if (!vfs_lossy_file_read(real->vfs, WAL, &content) || !wal_read(content, &wal) || wal.frames == 0) return false;
+        uint32_t lost = 1 + (uint32_t)draw(sim, STREAM_FAULTS, wal.frames < 8 ? wal.frames : 8);
+        real->damage =
+            (struct sim_damage){.kind = DAMAGE_TAIL, .file = WAL, .at = wal_frame_at(&wal, wal.frames + 1 - lost)};
         struct buffer left = {0};
-        buffer_append(&left, wal.data, damage.at);
+        buffer_append(&left, content.data, real->damage.at);
         vfs_lossy_file_write(real->vfs, WAL, buffer_slice(&left)); /* the node is down, so nothing is under way */
         buffer_deinit(&left);
-        real->damage = damage;
         TRACE(sim, node, "its disk loses the last %u frames of the WAL", lost);
     } else if (disk->log.count == disk->snapshots.base) {
         return false;

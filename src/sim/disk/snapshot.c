@@ -12,7 +12,6 @@
 #include "sim/disk/internal.h"
 
 #include "base/memory.h"
-#include "raft/snapshot_meta.h"
 
 #include <assert.h>
 #include <inttypes.h>

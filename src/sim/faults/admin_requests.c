@@ -261,8 +261,6 @@ void sim_admin_reply(struct sim_node *node, uint64_t request_id, const struct re
                                             : OUTCOME_UNKNOWN);
 }
 
-/* ---- is it true? ---- */
-
 /* A change that was reported as done was committed, though the node that reported it may have died in the same call. */
 void sim_admin_check_end(struct sim *sim)
 {

@@ -11,7 +11,6 @@
  */
 #include "sim/internal.h"
 
-#include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"

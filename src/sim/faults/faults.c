@@ -459,14 +459,6 @@ void faults_begin(struct sim *sim)
     if (sim->plan.weights > 0) schedule(sim);
 }
 
-/* Each strike has its own random stream, so that leaving one out does not change the next. */
-static void begin_strike(struct sim *sim)
-{
-    sim->strikes++;
-    random_init(&sim->world.random[STREAM_FAULTS],
-                hash_pair(hash_pair(sim->options.seed, STREAM_FAULTS), sim->strikes));
-}
-
 /* Describes the partition: "n1 not heard by n2 n3; n2 not heard by n1". */
 static void describe_cuts(struct sim *sim)
 {
@@ -493,7 +485,9 @@ void faults_on_fault(struct sim *sim, struct sim_event *event)
         black_out_after(sim, event->number - BLACKOUT);
         return;
     }
-    begin_strike(sim);
+    /* Each fault has its own random stream, so that leaving one out does not change the next. */
+    random_init(&sim->world.random[STREAM_FAULTS],
+                hash_pair(hash_pair(sim->options.seed, STREAM_FAULTS), ++sim->strikes));
     uint64_t at = draw(sim, STREAM_FAULTS, sim->plan.weights);
     unsigned fault = 0;
     while (at >= sim->plan.weight[fault]) at -= sim->plan.weight[fault++];

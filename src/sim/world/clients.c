@@ -177,19 +177,6 @@ uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned clien
     return clients->count;
 }
 
-static void submit_later(struct sim *sim, uint64_t number, uint64_t delay_us)
-{
-    world_push_to(&sim->nodes[sim->clients.ops[number - 1].node], delay_us, EVENT_SUBMIT, number);
-}
-
-/* From the test kit: the request arrives at once. */
-uint64_t clients_ask(struct sim *sim, unsigned node, const struct sim_ask *ask)
-{
-    uint64_t number = clients_send(sim, ask, 0, node, 0);
-    submit_later(sim, number, 0);
-    return number;
-}
-
 static bool serves(const struct sim_node *node)
 {
     const struct sim *sim = node->sim;
@@ -211,21 +198,13 @@ static void choose_node(struct sim *sim, unsigned client)
     sim->clients.target[client] = node;
 }
 
-static bool draw_ask(struct sim *sim, unsigned client, struct sim_ask *ask)
-{
-    const struct sim_workload *workload = sim->options.workload;
-    if (!workload) {
-        sim->extension->next(sim, ask);
-        return true;
-    }
-    uint64_t random = random_next(&sim->world.random[STREAM_CLIENTS]);
-    return workload->next(workload->context, client, random, ask);
-}
-
 void clients_plain_turn(struct sim *sim, unsigned client, unsigned node)
 {
+    const struct sim_workload *workload = sim->options.workload;
     struct sim_ask ask = {0};
-    if (!draw_ask(sim, client, &ask)) {
+    if (!workload) {
+        sim->extension->next(sim, &ask);
+    } else if (!workload->next(workload->context, client, random_next(&sim->world.random[STREAM_CLIENTS]), &ask)) {
         clients_schedule(sim, client, 0);
         return;
     }
@@ -275,7 +254,8 @@ void clients_dispatch(struct sim *sim, uint64_t number)
     if (sim->phase == PHASE_SAFETY && trim_leaves_out(trim->asks, trim->ask_count, trim->only_asks, number))
         leave_out(sim, number);
     else
-        submit_later(sim, number, draw_between(sim, STREAM_CLIENTS, 10, 500));
+        world_push_to(&sim->nodes[clients_find(sim, number)->node], draw_between(sim, STREAM_CLIENTS, 10, 500),
+                      EVENT_SUBMIT, number);
 }
 
 static const char *kind_text(const struct sim_op *op)

@@ -85,7 +85,6 @@ void clients_plain_turn(struct sim *sim, unsigned client, unsigned node); /* sen
 /* Makes a request and returns its number. `first` is the number of the attempt that it repeats, or 0. */
 uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node, uint64_t first);
 void clients_dispatch(struct sim *sim, uint64_t number); /* sends it to its node, unless it is left out of the run */
-uint64_t clients_ask(struct sim *sim, unsigned node, const struct sim_ask *ask); /* for the test kit: arrives at once */
 /* Submits a request to the host, and sets *due_us to its deadline on the node's clock. The caller calls node_leave. */
 void clients_submit(struct sim_node *node, uint64_t request_id, const struct request *request, uint64_t *due_us);
 /* Handles the OVERDUE event of a request without a reply: checks again later, or reports a violation. */

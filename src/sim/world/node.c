@@ -181,10 +181,9 @@ static void port_consistency(void *context, enum host_consistency consistency)
 
 static void set_timer(struct sim_node *node)
 {
-    node->timer_generation++;
     uint64_t now = node_clock_us(node), at_us = node->timer_at_us;
     uint64_t delay = at_us <= now ? 0 : (at_us - now) * 1000000 / node->clock_rate_ppm + 1;
-    world_push_to(node, delay, EVENT_TIMER, node->timer_generation);
+    world_push_to(node, delay, EVENT_TIMER, ++node->timer_generation);
 }
 
 /* One microsecond more than the clock's rate gives, so that rounding never makes the timer early. */
@@ -358,15 +357,9 @@ void node_on_start(struct sim *sim, struct sim_event *event)
     if (sim->extension) sim->extension->boot(node, &options, &ports, &machine);
     struct settings settings = settings_draw_for_boot(sim);
     node->host = host_new(&options, &settings, &ports, &machine);
-    struct raft_durable durable;
-    disk_durable(&node->disk, &durable);
     node_enter(node);
-    const struct raft_durable *found = disk_found(node);
-    host_start(node->host, found ? found : &durable);
+    disk_start_host(node);
     node_leave(node);
-    memory_free((void *)(uintptr_t)durable.runs);
-    memory_free((void *)(uintptr_t)durable.configurations);
-    memory_free((void *)(uintptr_t)durable.skips);
 }
 
 static void end_of_call(struct sim_node *node)

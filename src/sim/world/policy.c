@@ -19,7 +19,6 @@
 
 #include <inttypes.h>
 #include <stdio.h>
-#include <string.h>
 
 #define WITH_POLICY 250 /* permille of the seeds with operators */
 #define BY_SCRIPT   500 /* ... of these: the script, not dice */
