@@ -25,8 +25,7 @@ local M = {}
 ---@field duration? number    virtual seconds with faults; default: random
 ---@field steps? integer      ends the run after so many core steps, without checking progress
 ---@field app? string         a folder or file; its sim.lua defines what clients ask. Only the simulator's own specs run
----                            without an app (src/sim/extension.h), or with a machine; the next options marked * are
--- for them
+---                            without an app (src/sim/extension.h). The options marked * are for them
 ---@field deploy? string      the app's next version, deployed at some moment of the run
 ---@field replay? string      what to leave out of the run, as printed after a failure
 ---@field machine? "c"|"lua"  * "lua": the app follows the contract of spec/native/sim/workload.c
@@ -34,7 +33,7 @@ local M = {}
 ---@field poison? boolean    * a command crashes every node that applies it, until it is skipped (only without an app)
 ---@field restores? boolean  * operators restore backups through the log, too
 ---@field copies? boolean    * the data folders of a majority are replaced by older copies, which ends the run
----@field divergence? boolean  nodes compare their states, and some diverge; default: in a fifth of the app-less seeds
+---@field divergence? boolean  * nodes compare their states, and some diverge; default: in a fifth of the seeds
 ---@field late? boolean      * half of the messages between nodes are late
 ---@field deploys? boolean   * operators deploy other versions of the app: always or never; default: random
 ---@field disk? "model"|"sqlite"  a model of the store (default, fast), or the real store on the lossy VFS

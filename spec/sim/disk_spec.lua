@@ -1,5 +1,5 @@
 -- The store itself (src/store) as every node's disk, on a disk that loses what was not synced: the same seeds, faults
--- and invariants as with the model, and after each death the store must hold what it has said. And the faults of disks
+-- and invariants as with the model, and after each crash the store must hold what it reported. And the faults of disks
 -- and nodes, on either: each is met, and what it is for is seen.
 local search = require "sim.search"
 local sim = require "moonclave.sim"
@@ -18,7 +18,7 @@ local function complain(found)
 end
 
 describe("clusters on the real store #seeds", function()
-  it("keep every invariant, and their stores what they have said", function()
+  it("keep every invariant, and their stores what they have reported", function()
     local found = search.seeds { first = 1, last = SEEDS, jobs = 2, disk = "sqlite" }
     assert.are.equal(0, #found.violations, complain(found))
     local sums = found.sums
@@ -27,7 +27,8 @@ describe("clusters on the real store #seeds", function()
     if SEEDS < 200 then return end -- too few to reach everything
     for _, name in ipairs { "store_crashes", "store_failed_opens", "store_kept_doubts", "store_checkpoints",
       "store_power_cuts", "store_rots_refused", "store_rots_harmless", "store_rots_undetectable", "store_rots_dropped",
-      "store_tears_dropped", "refusals", "disk_errors", "lost_writes", "rots", "rots_read", "lost_tails", "disks_abandoned" } do
+      "store_tears_dropped", "refusals", "disk_errors", "lost_writes", "rots", "rots_read", "lost_tails",
+      "disks_abandoned" } do
       assert.is_true(sums["coverage." .. name] > 0, name .. " was never met")
     end
     assert.is_true(sums["state.fault blackout, someone leads"] > 0, "no blackout was played")

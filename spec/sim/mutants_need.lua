@@ -1,4 +1,4 @@
--- What the seeds of some mutants need to have, as options of sim.run: for mutants_spec.lua and scripts/verify/mutants/run.lua.
+-- The options of sim.run that some mutants need, for mutants_spec.lua and scripts/verify/mutants/run.lua.
 local TIMED = { app = "spec/sim/timed" }
 
 return {

@@ -58,7 +58,7 @@ local unreached = {
   fence_any_term = "the same",
   proposed_too_late = "a host looks at its role in the very turn in which it proposes",
   transfer_to_learner = "the transfer is given up in the same step: only the refusal differs",
-  forgetting_believed = "a node whose disk has lost its end, and cannot tell, stays down here (src/sim/README.md)",
+  forgetting_believed = "a node whose disk has lost its end, and cannot tell, stays down (src/sim/disk/README.md)",
   older_snapshot_installed = "a leader whose snapshot is older does not send it: all of it would have to be late",
   stalled_disk_leads = "no rule says who leads; and a simulated disk seldom stands for so long",
   stalled_disk_campaigns = "it takes a transfer to one whose disk stands: an election more",
@@ -103,9 +103,9 @@ describe("mutants #extra", function()
   end)
 
   for _, mutant in ipairs(names) do
-    local tell = unreached[mutant] and pending or it
-    if mutant:find "^store_" or OF_THE_STORE[mutant] then tell = function() end end -- those of the store: disk_spec.lua
-    tell(("%s dies within %d seeds"):format(mutant, LONGER[mutant] or BUDGET), function()
+    local spec = unreached[mutant] and pending or it
+    if mutant:find "^store_" or OF_THE_STORE[mutant] then spec = function() end end -- those of the store: disk_spec.lua
+    spec(("%s dies within %d seeds"):format(mutant, LONGER[mutant] or BUDGET), function()
       local rule = kill(cpath, mutant, false)
       assert.is_truthy(rule, mutant .. " survives")
       local harm = RULE_ONLY[mutant] == nil and kill(cpath, mutant, true)

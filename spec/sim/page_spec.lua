@@ -97,7 +97,7 @@ describe("a record", function()
         if kind == "send" then
           assert(not sent[event.number])
           sent[event.number] = { from = event.node, to = event.peer, at = event.at, left = 1 }
-        elseif kind == "double" then
+        elseif kind == "duplicate" then
           sent[event.number].left = 2
         elseif kind == "receive" or kind == "lost" then
           local message = assert(sent[event.number], "it was never sent")
@@ -135,13 +135,13 @@ describe("a record", function()
       assert.are.equal(others, count(events, "send", forwarded))
       assert.are.equal(met.message_entries, entries)
       assert.are.equal(met.dropped, count(events, "lost", function(event) return not never_sent(event) end))
-      assert.are.equal(met.duplicated, count(events, "double"))
+      assert.are.equal(met.duplicated, count(events, "duplicate"))
       assert.are.equal(met.elections, terms)
       assert.are.equal(met.persists, count(events, "persist"))
       assert.are.equal(met.starts, count(events, "start"))
       assert.are.equal(met.stops, count(events, "stop"))
       assert.are.equal(met.hellos, count(events, "hello"))
-      assert.are.equal(met.pauses, count(events, "ail", function(event) return event.text == "paused" end))
+      assert.are.equal(met.pauses, count(events, "impaired", function(event) return event.text == "paused" end))
       assert.are.equal(met.refusals, count(events, "written", function(event) return event.text == "disk_full" end))
       local answered = function(event) return event.outcome == 1 end
       assert.are.equal(met.commands_ok + met.queries_ok + met.session_requests_ok, count(events, "settle", answered))
@@ -181,23 +181,23 @@ describe("a record", function()
     local some, last, record = recorded { seed = 11, record_rows = 2000 }
     assert.are.equal(all.trace_hash, some.trace_hash)
     assert.is_true(#last >= 1000 and #last <= 2100)
-    local told = 0 -- what is told again at the beginning, beyond the moments themselves
-    local standing = { state = true, phase = true, cut = true, ail = true }
-    while standing[last[told + 1].kind] do told = told + 1 end
-    assert.is_true(told >= 4)
+    local preface = 0 -- rows that are repeated at the beginning, beyond the moments themselves
+    local lasting = { state = true, phase = true, cut = true, impaired = true }
+    while lasting[last[preface + 1].kind] do preface = preface + 1 end
+    assert.is_true(preface >= 4)
     for back = 0, 999, 37 do assert.are.same(events[#events - back], last[#last - back]) end
-    local suffers, told_again = {}, {}
-    for i = 1, #events - #last + told do
+    local faults, restated = {}, {}
+    for i = 1, #events - #last + preface do
       local event = events[i]
-      if event.kind == "ail" or event.kind == "well" then
-        suffers[event.node .. event.text] = event.kind == "ail" and event.a == 0 or nil
+      if event.kind == "impaired" or event.kind == "recovered" then
+        faults[event.node .. event.text] = event.kind == "impaired" and event.a == 0 or nil
       end
     end
-    for i = 1, told do
-      if last[i].kind == "ail" then told_again[last[i].node .. last[i].text] = true end
+    for i = 1, preface do
+      if last[i].kind == "impaired" then restated[last[i].node .. last[i].text] = true end
     end
-    assert.is_truthy(next(suffers))
-    assert.are.same(suffers, told_again)
+    assert.is_truthy(next(faults))
+    assert.are.same(faults, restated)
     assert.is_true(record.dropped > 0 and record.dropped < #events)
     assert.is_truthy(page.html(some):find('"dropped":' .. record.dropped, 1, true))
     assert.error_matches(function() sim.run { seed = 1, record = true, record_rows = 1 } end, "record_rows: 2 to")
@@ -303,11 +303,11 @@ describe("a page", function()
     assert.is_true(run.ok, sim.report(run))
     assert.is_nil(run.record:find "[<>&\127%z]")
     assert.is_not_nil(utf8.len(run.record))
-    local said
+    local shown
     for _, event in ipairs(read(decode(run.record))) do
-      if event.kind == "reply" and event.body and event.body:find("</script>", 1, true) then said = event.body end
+      if event.kind == "reply" and event.body and event.body:find("</script>", 1, true) then shown = event.body end
     end
-    assert.is_truthy(said and said:find([[\xff\x00]], 1, true), said)
+    assert.is_truthy(shown and shown:find([[\xff\x00]], 1, true), shown)
     local text = page.html(run)
     assert.are.equal(3, select(2, text:gsub("</script", "")))
   end)

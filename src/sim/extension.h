@@ -36,7 +36,7 @@ struct sim_extension {
     void (*judge)(struct sim_node *node, const struct sim_op *op, uint64_t number, const struct reply *reply,
                   raft_index shown);
 
-    /* Clients that retry: a turn, the death of a node, and the outcome of an attempt (`reply` may be null). */
+    /* Clients that retry: a turn, the crash of a node, and the outcome of an attempt (`reply` may be null). */
     void (*turn)(struct sim *sim, unsigned client, unsigned node);
     void (*lose)(struct sim_node *node, unsigned client);
     void (*settled)(struct sim *sim, uint64_t number, enum sim_outcome outcome, const struct reply *reply);

@@ -1,6 +1,6 @@
 /*
- * A cluster driven by hand: the calls of the test kit between two sim_advance. There are no faults or clients but
- * those asked for; every invariant is checked all the same.
+ * A cluster driven by hand: the calls of the test kit between two sim_advance. There are only the faults and requests
+ * that a spec asks for, but every invariant is checked.
  */
 #include "sim/internal.h"
 

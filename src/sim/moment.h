@@ -25,35 +25,35 @@ struct sim_admin_request;
 /* One row per kind: its name, and the meaning of its fields. `node` is where it happens unless stated otherwise. */
 /* clang-format off */
 #define SIM_MOMENT_TABLE(X) \
-    X(start)      /* a process begins; number: its lifetime; values: term and last index on its disk */ \
+    X(start)      /* a process begins; number: its boot id; values: term and last index on its disk */ \
     X(stop)       /* the process is asked to stop */ \
-    X(stopped)    /* it has stopped; number: its lifetime */ \
-    X(crash)      /* it has died; number: its lifetime; text: how */ \
-    X(fatal)      /* it gives up; text: why */ \
+    X(stopped)    /* the process has stopped; number: its boot id */ \
+    X(crash)      /* the process has died; number: its boot id; text: how */ \
+    X(fatal)      /* the process gives up; text: why */ \
     X(kept)       /* after a crash; values: writes under way that were kept, and that were lost */ \
     X(role)       /* number: the term; values: enum raft_role; peer: the leader it knows */ \
     X(state)      /* part of the node's state has changed: state, before */ \
     X(send)       /* node to peer; number links the moments of a packet; message, or text for any other packet */ \
     X(receive)    /* peer gets what node sent under that number */ \
-    X(double)     /* it will arrive twice */ \
-    X(lost)       /* it will not arrive (or once less, if duplicated); text: why */ \
+    X(duplicate)  /* the packet will arrive twice */ \
+    X(lost)       /* the packet will not arrive (or once less, if duplicated); text: why */ \
     X(hello)      /* node hears peer's hello; text: accepted, or why not */ \
-    X(parted)     /* node notices that its connection to peer is gone */ \
+    X(hangup)     /* node notices that its connection to peer is gone */ \
     X(persist)    /* a write is queued; number; values: truncate_from, entries, 1 for a term and vote */ \
     X(bootstrap)  /* the first write of a cluster */ \
     X(written)    /* the disk has finished; number; values: 0 write, 1 bootstrap, 2 read; text: ok, or why not */ \
-    X(reported)   /* the node learns of that; the same fields */ \
+    X(reported)   /* the node learns that the disk has finished; fields as for `written` */ \
     X(snapshot)   /* the snapshot to start from changes; number: its index; text: taken, or installed */ \
     X(compacted)  /* the log's beginning is deleted; number: the last index deleted */ \
     X(restored)   /* its machine has a snapshot's state; number: the index; values: hash of the state */ \
     X(apply)      /* a command; number: its index; values: hash of the state after it; body */ \
     X(ask)        /* a request arrives: request, body */ \
-    X(reply)      /* its answer; number: the request's; text: the code; body: the reply's */ \
+    X(reply)      /* a request is answered; number: the request's; text: the code; body: the reply's */ \
     X(settle)     /* the outcome for the client: request; number */ \
     X(fault)      /* a fault strikes; text: its name. Its effects follow */ \
     X(cut)        /* the blocked connections have changed: cut, until_us */ \
-    X(ail)        /* the node gets a fault; text: which; until_us: 0 if unknown */ \
-    X(well)       /* that fault is over */ \
+    X(impaired)   /* the node gets a fault; text: which; until_us: 0 if unknown */ \
+    X(recovered)  /* a node's fault is over; text: which */ \
     X(phase)      /* a phase begins; text: its name; values: the healthy nodes, as bits */ \
     X(log)        /* a line of the host's log; text: its level and the line */ \
     X(violation)  /* the first invariant that failed; text: its name and what happened */
@@ -66,7 +66,8 @@ enum sim_moment_kind {
         MOMENT_KINDS
 };
 
-/* Of one node. While it is down, only its disk's fields are set; while it is blank, also `up`. */
+/* The state of one node. While it is down, only the fields of its disk are set; while it is uninitialized, also
+ * `up`. */
 struct sim_node_state {
     bool up;
     unsigned role; /* enum raft_role */

@@ -1,6 +1,6 @@
 /*
- * Produces the moments listed in moment.h: some are reported by the code that causes them, others are found by
- * comparing.
+ * Produces the moments of moment.h. Most are reported by the code that causes them. Phases, partitions, and the faults
+ * and states of nodes are found by comparing the world with what was seen last.
  */
 #include "sim/internal.h"
 
@@ -58,7 +58,7 @@ static void observe_phase(struct sim *sim)
     RECORD(sim, NULL, phase, .values = {healthy}, .text = names[sim->phase]);
 }
 
-/* When the present partition ends by itself; 0: not known. */
+/* Returns when the present partition ends by itself; 0: that is not known. */
 static uint64_t heal_due(const struct sim *sim)
 {
     const struct sim_world *world = &sim->world;
@@ -82,7 +82,7 @@ static void observe_faults(struct sim_node *node)
 {
     static const struct {
         const char *text;
-        bool ends, lasts; /* its value is a time; it is a state, not an event */
+        bool ends, lasts; /* ends: its value is an end time; lasts: it is a state, not an event */
     } rows[NODE_FAULTS] = {
         [NODE_PAUSED] = {"paused", true, true},
         [NODE_FULL] = {"disk full", true, true},
@@ -101,14 +101,14 @@ static void observe_faults(struct sim_node *node)
         [NODE_CLOCK] = (uint64_t)node->wall_offset_ms,
     };
     for (unsigned i = 0; i < NODE_FAULTS; i++) {
-        uint64_t value = rows[i].ends && is[i] <= now ? 0 : is[i]; /* over by itself */
+        uint64_t value = rows[i].ends && is[i] <= now ? 0 : is[i]; /* a fault with an end time is over by itself */
         if (value == seen[i]) continue;
         seen[i] = value;
         if (value != 0)
-            RECORD(sim, node, ail, .until_us = rows[i].ends ? value : 0, .values = {!rows[i].lasts},
+            RECORD(sim, node, impaired, .until_us = rows[i].ends ? value : 0, .values = {!rows[i].lasts},
                    .text = rows[i].text);
         else if (rows[i].lasts)
-            RECORD(sim, node, well, .text = rows[i].text);
+            RECORD(sim, node, recovered, .text = rows[i].text);
     }
     observe_stop(node);
 }

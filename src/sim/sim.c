@@ -82,7 +82,7 @@ static void dispatch(struct sim *sim, struct sim_event *event)
 
 bool sim_advance(struct sim *sim, uint64_t until_us)
 {
-    record_changes(sim); /* changes made by hand */
+    record_changes(sim); /* the test kit may have changed something */
     struct sim_event event;
     while (!sim->over && world_pop(&sim->world, until_us, &event)) {
         sim->result.events++;
@@ -149,7 +149,7 @@ uint64_t sim_steps(const struct sim *sim)
     return steps;
 }
 
-/* A majority of every configuration that may still decide something, and perhaps some more nodes. */
+/* Draws the nodes to heal: a majority of every configuration that may still decide something, and perhaps more. */
 static uint32_t draw_healthy(struct sim *sim)
 {
     unsigned shuffled[SIM_NODES_MAX], count = 0, min = 0;
@@ -170,7 +170,7 @@ static uint32_t draw_healthy(struct sim *sim)
     return healthy;
 }
 
-/* The time for several elections, and for every entry to travel, one at a time where windows are that small. */
+/* Returns how long a phase may take: time for several elections, and for every entry to travel alone. */
 static uint64_t patience_us(const struct sim *sim)
 {
     const struct sim_plan *plan = &sim->plan;
@@ -273,7 +273,8 @@ static void check_calm(struct sim *sim)
         sim->calm_moving = false;
         return;
     }
-    if (sim->phase == PHASE_MAJORITY && !healthy_decide(sim)) { /* another node has got a vote that is needed now */
+    if (sim->phase == PHASE_MAJORITY &&
+        !healthy_decide(sim)) { /* a node outside the majority has become a necessary voter */
         begin_convergence(sim);
         return;
     }
@@ -318,8 +319,8 @@ static bool is_blocked(struct sim *sim)
     return false;
 }
 
-/* First there must be progress. Then, once late messages have arrived, a healed leader must stay leader, whatever the
- * nodes do that can still disturb it. */
+/* The healed majority must first make progress. Once late messages have arrived, its leader must stay leader, whatever
+ * the other nodes do. */
 static void poll_majority(struct sim *sim, bool late)
 {
     uint64_t now_us = sim->world.now_us;
@@ -338,7 +339,7 @@ static void poll_majority(struct sim *sim, bool late)
         sim->result.recovery_us = now_us - sim->clients.phase_us;
         sim->settled_us = now_us + 4 * sim->plan.slowest_us + sim->plan.late_max_us;
     } else if (now_us < sim->operators.settled_us && sim->calm_term == 0) {
-        sim->settled_us = now_us; /* orders of operators may still take effect */
+        sim->settled_us = now_us; /* admin requests may still take effect */
     } else if (now_us >= sim->settled_us && sim->calm_term == 0) {
         const struct sim_node *leader = node_leading(sim);
         if (leader && (sim->healthy >> leader->number & 1) && agreement_preferred(sim, leader, true))
@@ -382,7 +383,8 @@ static void begin_calm(struct sim *sim)
     poll_again(sim);
 }
 
-/* true, at most twice: more has been applied since the last deadline, as by a server that could only join late. */
+/* Has more been applied since the last deadline, for example by a server that could only join late? The deadline is
+ * extended for that at most twice. */
 static bool still_progresses(struct sim *sim)
 {
     raft_index applied = 0;
@@ -418,7 +420,8 @@ void sim_on_phase(struct sim *sim, struct sim_event *event)
             sim->phase_deadline_us += patience_us(sim) / 2;
             poll_again(sim);
         } else if (late) {
-            violate(sim, NULL, "convergence", "all is healed for %" PRIu64 " us, and the nodes do not agree yet: %s",
+            violate(sim, NULL, "convergence",
+                    "all has been healed for %" PRIu64 " us, and the nodes do not agree yet: %s",
                     sim->world.now_us - sim->clients.phase_us, sim->waits_for);
         } else {
             poll_again(sim);

@@ -3,8 +3,9 @@
  * faults drawn from the seed, with every invariant of the design checked continuously. The same options give the same
  * run to the byte: the same trace hash and result on every machine and with every compiler.
  *
- * A run has phases. Safety: the faults that the seed has drawn. Majority: a random majority is healed and must commit
- * something new in bounded virtual time. Convergence: everything is healed and every node must reach the same state.
+ * A run has phases. In the safety phase, the faults that the seed has drawn strike. In the majority phase, a random
+ * majority is healed and must commit something new in bounded virtual time. In the convergence phase, everything is
+ * healed and every node must reach the same state. In the calm phase, the leader must stay leader.
  */
 #ifndef MOONCLAVE_SIM_SIM_H
 #define MOONCLAVE_SIM_SIM_H
@@ -24,7 +25,7 @@
 /* One request. `body` is [name, arguments], borrowed until the workload is called again. */
 struct sim_ask {
     enum request_kind kind;
-    enum consistency consistency; /* of a query */
+    enum consistency consistency; /* only for a query */
     uint32_t timeout_ms;          /* 0: drawn */
     struct slice body;
 };
@@ -45,27 +46,25 @@ struct sim_operation {
     struct slice body; /* [name, arguments] */
     enum sim_outcome outcome;
     enum error_code code; /* of the reply, if there is one */
-    struct slice reply;   /* its body */
+    struct slice reply;   /* the body of the reply */
     uint64_t invoked_us, returned_us;
     uint64_t index;   /* where a command took effect, or whose state a query saw; 0: unknown */
-    uint64_t time_ms; /* of an answered query: the time of that state */
+    uint64_t time_ms; /* for an answered query: the time of the state that it saw */
 };
 
-/*
- * Replaces the simulator's own clients. For any app, a run checks that every answer is the one that the state machine
- * gave, at one index, once, and in real time; the workload judges what the answers mean. It must be a pure function of
- * the calls made so far, so that the same seed asks the same.
- */
+/* An app's workload. For any app, a run checks that every answer is the one that the state machine gave, at one index,
+ * once, and in real time; the workload judges what the answers mean. It must be a pure function of the calls made so
+ * far, so that the same seed asks the same. */
 struct sim_workload {
     void *context;
-    /* What `client` asks next, drawn from `random`; false: nothing now. */
+    /* Draws from `random` what `client` asks next. Returns false if it asks nothing now. */
     bool (*next)(void *context, unsigned client, uint64_t random, struct sim_ask *ask);
-    /* Once for each request, when its outcome is known or the run is over (UNKNOWN). */
+    /* Called once for each request, when its outcome is known or the run is over (UNKNOWN). */
     void (*ended)(void *context, const struct sim_operation *operation);
-    /* A command takes effect, on the first node that applies it; `ended` may come before or after. May be null. */
+    /* Called when the first node applies a command. `ended` may come before or after. May be null. */
     void (*applied)(void *context, uint64_t number, uint64_t index, uint64_t time_ms);
-    /* The state after `index`, in canonical bytes: every `state_every` commands, on the first node that applies them,
-     * and at the end. false: an invariant of the app is violated, and `why` ("name: text") names it. May be null. */
+    /* Gets the state after `index` in canonical bytes: every `state_every` commands, and at the end. Returns false if
+     * an invariant of the app is violated, and then writes "name: text" to `why`. May be null. */
     bool (*state)(void *context, uint64_t index, struct slice state, char *why, size_t why_size);
     uint64_t state_every; /* 0: at the end only */
 };
@@ -76,9 +75,9 @@ struct sim_workload {
 struct sim_trim {
     uint64_t kinds;         /* bit f: faults of kind f do not strike (sim_fault_name) */
     uint32_t calm;          /* bit of enum sim_calm: that part of the plan is calm */
-    const uint32_t *faults; /* numbers, from 1, of strikes to leave out, ascending */
+    const uint32_t *faults; /* the faults to leave out, by ascending numbers from 1 */
     size_t fault_count;
-    const uint32_t *asks; /* numbers, from 1, of requests of the safety phase to leave out, ascending */
+    const uint32_t *asks; /* the requests of the safety phase to leave out, by ascending numbers from 1 */
     size_t ask_count;
     bool only_faults, only_asks; /* the lists name what is kept instead */
 };
@@ -118,7 +117,7 @@ enum sim_policy {
     SIM_POLICY_DICE,   /* random answers */
 };
 
-/* Operators who deploy other versions; only with the simulator's own workload. */
+/* Whether operators deploy other versions. This needs the extension. */
 enum sim_deploying {
     SIM_DEPLOYS_DRAWN,
     SIM_DEPLOYS_NONE,
@@ -133,7 +132,7 @@ struct sim_options {
     uint64_t state_bytes_max; /* the cluster's setting; 0: no limit */
     enum sim_disk_kind disk;
     enum sim_policy policy;
-    const struct sim_workload *workload; /* null: the simulator's own (own.h), if there is one */
+    const struct sim_workload *workload; /* null: the extension's (extension.h) */
     struct sim_trim trim;                /* its arrays are borrowed until sim_finish */
     enum sim_deploying deploys;
     struct slice bundle; /* an app for the fsm VM; empty: the extension's machine */
@@ -178,7 +177,8 @@ struct sim_options {
     X(snapshots_taken) X(snapshots_abandoned) /* begun and abandoned */ X(snapshots_installed) \
     X(snapshots_restored) /* into a machine, at a start or after an install */ X(starts_restored) \
     X(snapshot_offers) X(chunks) X(chunks_lost) X(snapshots_resumed) /* part of it was there */ X(compactions) \
-    X(lost_tails) X(rots) X(rots_read) /* noticed by a running node */ X(disks_abandoned) /* nodes that stay down for that */ \
+    X(lost_tails) X(rots) X(rots_read) /* noticed by a running node */ \
+    X(disks_abandoned)  /* nodes that stay down because of damage */ \
     X(clock_rates) X(clocks_set) /* to another day or year */ \
     X(divergences) X(divergences_found) X(divergences_repaired) X(divergences_disputed) X(divergences_chosen) \
     X(moves) X(moves_all) /* to other addresses */ \
@@ -194,7 +194,7 @@ struct sim_options {
     X(settings_changed) X(settings_refused) /* by the entry itself */ X(settings_of_nodes) \
     X(policy_asked) X(policy_done) X(policy_refused) X(policy_failed) /* views, what was done or refused */ \
     X(policy_promotions) X(policy_losses) /* voters more and less */ X(policy_transfers) \
-    X(deploys_asked) X(deploys_again) /* the same once more */ X(deploys_done) X(deploys_same) /* it already runs */ \
+    X(deploys_asked) X(deploys_again) /* a repeated request */ X(deploys_done) X(deploys_same) /* it already runs */ \
     X(deploys_stale) /* another one was to be replaced */ X(deploys_failed) /* by its code */ \
     X(deploys_restored) /* with a snapshot */ X(deploys_in_snapshot) /* while one is taken */ \
     X(deploys_sliced) /* in more than one turn */ \
@@ -217,9 +217,8 @@ struct sim_options {
     X(copies_leaderless)
 /* clang-format on */
 
-/* The states met, as cells of small tables (coverage.c): messages received by role, peers' progress, role by
- * configuration by log, faults with and without a leader, orders by outcome, and commands in sessions and under keys
- * by verdict. */
+/* The states met, as cells of small tables (checks/coverage.c): messages received by role, the progress of peers, role
+ * by configuration by log, faults with and without a leader, and admin requests by outcome. */
 #define SIM_CELLS 340
 
 struct sim_coverage {
@@ -229,7 +228,8 @@ struct sim_coverage {
     uint64_t cells[SIM_CELLS];
 };
 
-/* A cell's name, such as "leader receives a vote"; false after the last. `expected`: the code can reach it. */
+/* Writes a cell's name, such as "leader receives a vote", and whether the code can reach it. Returns false after the
+ * last cell. */
 bool sim_cell_name(unsigned cell, char *name, size_t size, bool *expected);
 
 struct sim_result {
@@ -241,20 +241,20 @@ struct sim_result {
     uint64_t violation_step;
     unsigned nodes;
     uint64_t steps;  /* raft_step calls */
-    uint64_t events; /* of the world's heap */
+    uint64_t events; /* events handled */
     uint64_t virtual_us;
-    uint64_t election_us; /* its election timeout, drawn */
+    uint64_t election_us; /* the election timeout that was drawn */
     uint64_t safety_us;   /* the length of its safety phase */
     uint64_t recovery_us; /* from the healing of a majority to its first new commit */
     uint64_t trace_hash;
-    uint64_t state_hash; /* in which all nodes agreed at the end */
+    uint64_t state_hash; /* of the state on which all nodes agreed at the end */
     struct sim_coverage coverage;
 };
 
 /* ---- a run ---- */
 
 struct sim *sim_new(const struct sim_options *options); /* the options are copied, what they point to is borrowed */
-/* Runs until this virtual time, or to the run's end; false: the run is over. */
+/* Runs until this virtual time, or to the run's end. Returns false once the run is over. */
 bool sim_advance(struct sim *sim, uint64_t until_us);
 void sim_finish(struct sim *sim, struct sim_result *result); /* ends and frees it; `result` may be null */
 
@@ -262,12 +262,13 @@ void sim_finish(struct sim *sim, struct sim_result *result); /* ends and frees i
 
 uint64_t sim_now_us(const struct sim *sim);
 unsigned sim_nodes(const struct sim *sim);
-const struct sim_result *sim_so_far(struct sim *sim); /* shows a violation at once */
+const struct sim_result *sim_so_far(struct sim *sim); /* the result until now */
 
-/* Asks a node; returns the operation's number, 0: the node is down. Its outcome comes through workload->ended. */
+/* Sends a request to a node. Returns the operation's number, or 0 if the node is down. The outcome comes through
+ * workload->ended. */
 uint64_t sim_ask(struct sim *sim, unsigned node, const struct sim_ask *ask);
 
-/* Submits the body of a REQUEST_LIVE; the reply to an earlier one is dropped. false: the node is down or paused. */
+/* Submits a REQUEST_LIVE, and drops the reply to an earlier one. Returns false if the node is down or paused. */
 bool sim_live(struct sim *sim, unsigned node, struct slice body);
 struct reply sim_live_reply(const struct sim *sim); /* an empty body: not answered yet */
 
@@ -299,9 +300,9 @@ enum sim_injection {
 void sim_inject(struct sim *sim, enum sim_injection what, unsigned node, int64_t amount);
 
 bool sim_up(const struct sim *sim, unsigned node);
-int sim_leader(struct sim *sim);   /* of the highest term, among those up; -1: none */
-bool sim_settled(struct sim *sim); /* one leads, all apply the whole log, nobody waits for a reply */
-bool sim_status(struct sim *sim, unsigned node, struct buffer *out); /* host_status's map; false: down */
-bool sim_state(struct sim *sim, unsigned node, struct buffer *out);  /* the machine's canonical bytes */
+int sim_leader(struct sim *sim);   /* the running leader of the highest term; -1: none */
+bool sim_settled(struct sim *sim); /* Is there a leader, is the whole log applied, and is all answered? */
+bool sim_status(struct sim *sim, unsigned node, struct buffer *out); /* appends host_status's map; false: down */
+bool sim_state(struct sim *sim, unsigned node, struct buffer *out);  /* appends the canonical state; false: none */
 
 #endif

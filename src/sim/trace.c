@@ -8,7 +8,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-/* One multiplication and a fold: sensitive to order, every bit spreads, and cheap beside a step. */
+/* One multiplication and a fold are sensitive to order, spread every bit, and cost little beside a step. */
 void trace_mix(struct sim *sim, uint64_t value)
 {
     uint64_t hash = (sim->world.trace_hash ^ value) * 0x9e3779b97f4a7c15;
@@ -46,7 +46,7 @@ static void mix_message(struct sim *sim, const struct raft_message *message)
     for (size_t i = 0; i < message->append.entry_count; i++) trace_mix(sim, message->append.entries[i].chain);
 }
 
-/* " term 2 success match 7": the fields that are not 0. */
+/* Writes the fields that are not 0: " term 2 success match 7". */
 static void describe(const struct raft_message *message, char *out, size_t size)
 {
     size_t used = 0;

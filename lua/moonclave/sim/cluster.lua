@@ -54,12 +54,12 @@ local function check_options(options)
   if not options.app then error("sim.cluster needs an app: a folder with an fsm.lua, or a .lua file", 3) end
 end
 
-local function ended(self, told)
-  local op = self.operations[told.number]
+local function ended(self, reported)
+  local op = self.operations[reported.number]
   op.done = true
-  op.outcome, op.returned, op.result = told.outcome, told.returned_us / 1e6, told.result
-  op.index, op.time = told.index or op.index, told.time or op.time
-  if told.error ~= nil then op.error = new_error(told.error) end
+  op.outcome, op.returned, op.result = reported.outcome, reported.returned_us / 1e6, reported.result
+  op.index, op.time = reported.index or op.index, reported.time or op.time
+  if reported.error ~= nil then op.error = new_error(reported.error) end
 end
 
 ---Starts a cluster with all nodes, and waits for a leader unless options.settle is false. Raises if the app is wrong.
@@ -79,7 +79,7 @@ function M.new(options)
   end
   self.box = core.new {
     manual = true, bundle = app.bundle, nodes = nodes, seed = self.seed, disk = options.disk,
-    ended = function(told) ended(self, told) end,
+    ended = function(reported) ended(self, reported) end,
     applied = function(number, index, time)
       self.operations[number].index, self.operations[number].time = index, time
     end,
@@ -106,12 +106,12 @@ local function advance(self, us)
 end
 
 -- Lets time pass until a condition holds.
-local function until_true(self, so, what, most_us)
+local function until_true(self, so, what, max_us)
   local box = open_box(self)
-  local deadline = box:now() + (most_us or PATIENCE_US)
+  local deadline = box:now() + (max_us or PATIENCE_US)
   while not so() do
     if box:now() >= deadline then error(("seed %d: %s within %.0f virtual seconds"):format(self.seed, what,
-      (most_us or PATIENCE_US) / 1e6), 3) end
+      (max_us or PATIENCE_US) / 1e6), 3) end
     advance(self, STEP_US)
   end
 end
@@ -129,11 +129,11 @@ function cluster:run(seconds)
 end
 
 ---Waits until there is a leader, all running nodes have applied everything, and no request is pending. Raises if that
----takes longer than `most` virtual seconds (60).
----@param most? number
-function cluster:settle(most)
+---takes longer than `max` virtual seconds (60).
+---@param max? number
+function cluster:settle(max)
   until_true(self, function() return self.box:settled() end, "the cluster did not settle",
-    math.floor((most or 60) * 1e6))
+    math.floor((max or 60) * 1e6))
 end
 
 -- ---- requests ----
@@ -401,7 +401,7 @@ function cluster:disk_slow(node, seconds)
   self.box:inject("disk_slow", node_number(self, node), length_us(seconds, "disk_slow", 1))
 end
 
----The disk completes nothing for so long. A leader with such a disk hands over.
+---The disk completes nothing for so long. A leader with such a disk transfers leadership.
 ---@param node string
 ---@param seconds? number  default 1
 function cluster:disk_stall(node, seconds)

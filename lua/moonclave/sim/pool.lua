@@ -26,7 +26,7 @@ local function start_list(app, list, from, stride, wanted)
       send(core.pack { begins = i })
       local given = {}
       for name, value in pairs(list[i]) do given[name] = value end
-      given.tell = function(what) send(core.pack(what)) end
+      given.report = function(what) send(core.pack(what)) end
       local fine, result = pcall(seeds.run, app, given)
       if fine and wanted(result) then
         send(core.pack { result = result })

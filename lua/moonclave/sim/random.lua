@@ -41,12 +41,12 @@ function random:choice(list)
   return list[1 + below(self, #list)]
 end
 
----A string of 0 to `most` letters and digits (default 12).
----@param most? integer
+---A string of 0 to `max` letters and digits (default 12).
+---@param max? integer
 ---@return string
-function random:string(most)
+function random:string(max)
   local out = {}
-  for i = 1, below(self, (most or 12) + 1) do
+  for i = 1, below(self, (max or 12) + 1) do
     local at = 1 + below(self, #LETTERS)
     out[i] = LETTERS:sub(at, at)
   end

@@ -4,11 +4,11 @@
 --    "strings":[...], "rows":[[dt, ds, kind, ...], ...]}
 --
 -- A row is a moment of the run (src/sim/moment.h): how much later it is than the row before, in time and in steps, its
--- place in `kinds`, and the values that its format names (src/bindings/sim/moments.c). `time` and `step` are where the rows
--- begin. A text is its place in `strings`; -1 means no node, or no text.
+-- position in `kinds`, and the values that its format names (src/bindings/sim/moments.c). `time` and `step` are where
+-- the rows begin. A text is its position in `strings`; -1 means no node, or no text.
 --
--- Only the last moments of a long run are kept: between half of ROWS_MAX and all of it. Before them stand rows that say
--- how things were at that time.
+-- Only the last moments of a long run are kept: between half of ROWS_MAX and all of it. They are preceded by rows that
+-- give the state at that time.
 local bodies = require "moonclave.sim.body"
 local core = require "moonclave.simcore"
 
@@ -39,9 +39,9 @@ local function new_half(time, step) return { time = time, step = step, preface =
 local function new(rows_max)
   if rows_max < 2 or rows_max > ROWS_MAX then error(("record_rows: 2 to %d"):format(ROWS_MAX), 0) end
   local nodes = {}
-  for node = 0, NODES - 1 do nodes[node] = { state = {}, ails = {}, order = {} } end
+  for node = 0, NODES - 1 do nodes[node] = { state = {}, faults = {}, order = {} } end
   return setmetatable({ half_max = rows_max // 2, newer = new_half(0, 0), dropped = 0, time = 0, step = 0, strings = {},
-    places = { [""] = -1 }, nodes = nodes }, record)
+    positions = { [""] = -1 }, nodes = nodes }, record)
 end
 
 -- A text that can also stand in a script element: nothing in it ends that. Bytes that are not UTF-8 are shown as \xNN.
@@ -55,16 +55,16 @@ local function json_string(text)
   return '"' .. text .. '"'
 end
 
-function record:place(text)
-  local place = self.places[text]
-  if not place then
-    place = #self.strings
-    self.places[text], self.strings[place + 1] = place, json_string(text)
+function record:intern(text)
+  local position = self.positions[text]
+  if not position then
+    position = #self.strings
+    self.positions[text], self.strings[position + 1] = position, json_string(text)
   end
-  return place
+  return position
 end
 
--- ---- how things stand: the rows that are written again where a half begins ----
+-- ---- the rows that are written again where a half begins ----
 
 local remember = {
   [kind_of.phase] = function(self, row) self.phase = row end,
@@ -75,34 +75,34 @@ local remember = {
   end,
 }
 
--- What a node suffers from: rows by their texts; false: no longer. `order`: the texts in the order in which they came.
-local function remember_ail(self, row)
-  local node, text = self.nodes[row[4]], row[3] == kind_of.ail and row[6] or row[5]
-  if node.ails[text] == nil then node.order[#node.order + 1] = text end
-  node.ails[text] = row[7] == 0 and row
+-- Keeps the rows of a node's faults by their texts; false: the fault is over. `order` lists the texts as they came.
+local function remember_fault(self, row)
+  local node, text = self.nodes[row[4]], row[3] == kind_of.impaired and row[6] or row[5]
+  if node.faults[text] == nil then node.order[#node.order + 1] = text end
+  node.faults[text] = row[7] == 0 and row
 end
-remember[kind_of.ail], remember[kind_of.well] = remember_ail, remember_ail
+remember[kind_of.impaired], remember[kind_of.recovered] = remember_fault, remember_fault
 
 function record:turn_over()
   self.dropped = self.dropped + (self.older and #self.older - self.older.preface or 0)
   self.older, self.newer = self.newer, new_half(self.time, self.step)
   local half = self.newer
-  local function tell(row)
+  local function restate(row)
     if not row then return end
     row[1], row[2] = 0, 0
     half[#half + 1] = table.concat(row, ",")
   end
-  tell(self.phase)
+  restate(self.phase)
   for number = 0, NODES - 1 do
     local node, row = self.nodes[number], { 0, 0, kind_of.state, number }
     for field = 0, STATE_FIELDS - 1 do
       local value = node.state[field] or 0
       if value ~= 0 then row[#row + 1], row[#row + 2] = field, value end
     end
-    if row[5] then tell(row) end
-    for _, text in ipairs(node.order) do tell(node.ails[text]) end
+    if row[5] then restate(row) end
+    for _, text in ipairs(node.order) do restate(node.faults[text]) end
   end
-  tell(self.cut)
+  restate(self.cut)
   half.preface = #half
 end
 
@@ -111,7 +111,7 @@ function record:moment(time, step, kind, ...)
   local half, row = self.newer, { time - self.time, step - self.step, kind, ... }
   if body_of[kind] then row[body_of[kind]] = bodies.text(row[body_of[kind]]) end
   for _, at in ipairs(texts_of[kind]) do
-    if type(row[at]) == "string" then row[at] = self:place(row[at]) end -- most messages have a number there
+    if type(row[at]) == "string" then row[at] = self:intern(row[at]) end -- most messages have a number there
   end
   half[#half + 1] = table.concat(row, ",")
   self.time, self.step = time, step

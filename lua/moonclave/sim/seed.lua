@@ -15,7 +15,7 @@ local M = {}
 ---@field steps? integer
 ---@field record? boolean  result.record: what the page shows
 ---@field record_rows? integer
----@field tell? fun(what: table)  called for each fault and request as it happens, since the run may be aborted
+---@field report? fun(what: table)  called for each fault and request as it happens, since the run may be aborted
 
 -- The requests, with only the fields that can be sent to another process.
 local function asks_of(workload)
@@ -30,21 +30,21 @@ local function asks_of(workload)
   return list
 end
 
--- Calls tell() for each fault and request, except for requests that are left out of the run.
-local function tell_as_it_comes(given, tell)
+-- Calls report() for each fault and request, except for requests that are left out of the run.
+local function report_live(given, report)
   local struck, next_request, number = given.struck, given.next, 0
   local made = {}
   for _, one in ipairs(given.asks or {}) do made[one] = true end
   function given.struck(...)
     struck(...)
     local at, kind, time_us, what = ...
-    tell { strike = { number = at, kind = kind, time_us = time_us, what = what } }
+    report { strike = { number = at, kind = kind, time_us = time_us, what = what } }
   end
   function given.next(client, random)
     local kind, name, arguments, consistency = next_request(client, random)
     if kind then number = number + 1 end
     if kind and (made[number] or not given.only_asks) then
-      tell { ask = { number = number, client = client + 1, kind = kind, name = name, arguments = arguments } }
+      report { ask = { number = number, client = client + 1, kind = kind, name = name, arguments = arguments } }
     end
     return kind, name, arguments, consistency
   end
@@ -67,7 +67,7 @@ function M.run(app, options)
   end
   trims.apply(options.trim or {}, given)
   workload:attach(given)
-  if options.tell then tell_as_it_comes(given, options.tell) end
+  if options.report then report_live(given, options.report) end
   local result = records.run(given, options)
   local violation = result.violation
   if violation and violation.invariant == "app_invariant" and workload.broken then

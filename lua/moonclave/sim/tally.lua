@@ -4,7 +4,7 @@ local errors = require "moonclave.client.errors"
 
 local M = {}
 
-local LEAST = 5 -- tries, before "every time" means anything
+local TRIES_MIN = 5 -- tries, before "every time" means anything
 local RAISED = { command_failed = true, bad_request = true }
 
 ---@class moonclave.sim.tried
@@ -53,7 +53,7 @@ end
 function M.never_done(tally)
   local list = {}
   for key, one in pairs(tally) do
-    if one.done == 0 and one.tried >= LEAST then
+    if one.done == 0 and one.tried >= TRIES_MIN then
       list[#list + 1] = { what = key, tried = one.tried, raised = one.raised ~= nil, text = one.raised or one.refused }
     end
   end

@@ -93,10 +93,10 @@ function M.text(trim)
   return table.concat(parts, " ")
 end
 
-local function parse_integer(text, least, most, field)
+local function parse_integer(text, min, max, field)
   local value = math.tointeger(tonumber(text:match "^%d+$"))
-  if not value or value < least or value > most then
-    error(("%s=%s: a whole number from %d to %d"):format(field, text, least, most), 0)
+  if not value or value < min or value > max then
+    error(("%s=%s: a whole number from %d to %d"):format(field, text, min, max), 0)
   end
   return value
 end

@@ -59,7 +59,7 @@ local function sums_of(asks)
 end
 
 -- Adds lines for the requests between two faults: { time_us, text }.
-local function tell_asks(asks, lines)
+local function describe_asks(asks, lines)
   if #asks == 0 then return end
   local runs = runs_of(asks)
   if #runs > SHORT then
@@ -114,12 +114,12 @@ function M.steps(result)
     if event.ask then
       waiting[#waiting + 1] = event.ask
     else
-      tell_asks(waiting, lines)
+      describe_asks(waiting, lines)
       waiting = {}
       lines[#lines + 1] = { event[1], event.text or strike_text(event.strike) }
     end
   end
-  tell_asks(waiting, lines)
+  describe_asks(waiting, lines)
   local last = until_us < math.huge and until_us or nil
   lines[#lines + 1] = { last, violation.invariant .. " does not hold" .. culprit(result) }
   for i, line in ipairs(lines) do lines[i] = { time_us = line[1], text = line[2] } end

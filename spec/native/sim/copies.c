@@ -1,5 +1,5 @@
 /*
- * Data folders that go back to a former copy. With the option `copies` an operator copies the folders of a majority,
+ * Data folders that go back to an older copy. With the option `copies` an operator copies the folders of a majority,
  * and later replaces the folders by the copies. Each copy is intact, but lacks what was promised and acknowledged
  * since. No rule of Raft holds any more, so all other checks end there. What must hold:
  *
@@ -52,7 +52,7 @@ void copies_plan(struct sim *sim)
 
 static void schedule(struct sim *sim, uint64_t delay_us)
 {
-    world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = OWN_COPIES;
+    world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = EXTENSION_COPIES;
 }
 
 void copies_begin(struct sim *sim)
@@ -184,8 +184,8 @@ static bool lacks_entry(const struct sim_node *leader, const struct sim_node *no
     return index > status.last_index || raft_log_term(host_raft(leader->host), index) != disk_term(&node->disk, index);
 }
 
-/* Votes were lost, too, so two leaders of one term may have written different entries. The leader cannot detect that.
- * */
+/* Votes were lost, too, so two leaders of one term may have written different entries, which the leader cannot
+ * detect. */
 static bool has_another(const struct sim_node *leader, const struct sim_node *node)
 {
     raft_index index = node->disk.committed;

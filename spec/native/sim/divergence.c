@@ -1,10 +1,10 @@
 /*
- * Replicas that drift, one at a time, and what must follow.
+ * Replicas that diverge, one at a time, and what must follow.
  *
- * The watched machine (machine.c) shows its host a wrong state, while the checks still see the right one. A state that
- * was computed differently has another hash, which its snapshots keep across restarts. A damaged state has the right
- * hash, and contents that do not match it. Once a node knows of a difference, every reply of its machine is wrong, so
- * judge.c catches each one that reaches a client.
+ * The watched machine (sim/checks/machine.c) shows its host a wrong state, while the checks still see the right one. A
+ * state that was computed differently has another hash, which its snapshots keep across restarts. A damaged state has
+ * the right hash, and contents that do not match it. Once a node knows of a difference, every reply of its machine is
+ * wrong, so replies.c catches each one that reaches a client.
  */
 #include "native/sim/extension.h"
 
@@ -27,7 +27,7 @@ void divergence_draw(struct sim *sim)
 void divergence_begin(struct sim *sim)
 {
     if (sim->plan.settings.compare_states)
-        world_push(&sim->world, sim->plan.election_us, EVENT_EXTENSION, 0)->number = OWN_DIVERGENCE;
+        world_push(&sim->world, sim->plan.election_us, EVENT_EXTENSION, 0)->number = EXTENSION_DIVERGENCE;
 }
 
 /* ---- wrong states ---- */
@@ -60,7 +60,7 @@ static void divergence_spoil(struct sim_node *node, struct buffer *reply)
     if (machine_is_wrong(&node->machine) && is_known(node)) reply->data[reply->size - 1] ^= 1;
 }
 
-/* The node whose state is wrong in memory or on its disk, or that is not back in service; null: none. */
+/* Returns the node whose state is wrong in memory or on its disk, or that is not back in service; null: none. */
 static struct sim_node *afflicted(struct sim *sim)
 {
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
@@ -130,11 +130,11 @@ static void strike(struct sim *sim)
     node->machine.skew = node->machine.damaged ? 0 : SKEW;
     node->machine.audits = host_divergence(node->host)->audits;
     COVER(sim, divergences);
-    TRACE(sim, node, "its state %s", node->machine.damaged ? "is damaged" : "drifts");
+    TRACE(sim, node, "its state %s", node->machine.damaged ? "is damaged" : "diverges");
     divergence_see_node(node);
 }
 
-/* A voter of this node's configuration whose state is right, and that needs no snapshot from it; null: none. */
+/* Draws a voter of this node's configuration whose state is right, and that needs no snapshot from it; null: none. */
 static const struct sim_node *right_voter(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -179,7 +179,8 @@ void divergence_on_event(struct sim *sim)
     struct sim_node *leader = node_leading(sim);
     bool disputed = leader && !node_paused(leader) && host_divergence(leader->host)->consistency == HOST_DISPUTED;
     if (divergence_is_open(sim)) extension_of(sim)->divergence.open_us = sim->world.now_us;
-    /* Notes about the last drift must have arrived, or they would speak for the next one, which has the same hashes. */
+    /* Notes about the last divergence must have arrived, or they would speak for the next one, which has the same
+     * hashes. */
     bool past =
         sim->world.now_us > extension_of(sim)->divergence.open_us + sim->plan.late_max_us + 2 * sim->plan.slowest_us;
     bool acts = chance(sim, STREAM_DIVERGENCE, 200);

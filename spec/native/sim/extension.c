@@ -28,13 +28,13 @@ static void begin(struct sim *sim)
 
 static void on_event(struct sim *sim, struct sim_event *event)
 {
-    switch ((enum own_event)event->number) {
-    case OWN_RESTORE:
-    case OWN_RESTORE_STEP: restores_on_event(sim, event); break;
-    case OWN_POISON: poison_on_event(sim); break;
-    case OWN_COPIES: copies_on_event(sim); break;
-    case OWN_DIVERGENCE: divergence_on_event(sim); break;
-    case OWN_DEPLOY: versions_on_event(sim); break;
+    switch ((enum extension_event)event->number) {
+    case EXTENSION_RESTORE:
+    case EXTENSION_RESTORE_STEP: restores_on_event(sim, event); break;
+    case EXTENSION_POISON: poison_on_event(sim); break;
+    case EXTENSION_COPIES: copies_on_event(sim); break;
+    case EXTENSION_DIVERGENCE: divergence_on_event(sim); break;
+    case EXTENSION_DEPLOY: versions_on_event(sim); break;
     }
 }
 
@@ -70,7 +70,7 @@ static void boot(struct sim_node *node, struct host_options *options, struct hos
     if (node->sim->plan.settings.compare_states) divergence_boot(ports, machine);
 }
 
-static const struct sim_extension own = {
+static const struct sim_extension extension = {
     .prepare = prepare,
     .begin = begin,
     .event = on_event,
@@ -102,4 +102,4 @@ static const struct sim_extension own = {
     .restore_settled = restores_settled,
 };
 
-const struct sim_extension *const sim_extension = &own;
+const struct sim_extension *const sim_extension = &extension;

@@ -1,5 +1,5 @@
 /*
- * What the files of the simulator's own workload share: its memory of a run, and their functions. They may use all of
+ * What the files of the simulator's extension share: its memory of a run, and their functions. They may use all of
  * sim/internal.h.
  */
 #ifndef MOONCLAVE_NATIVE_SIM_EXTENSION_H
@@ -7,34 +7,34 @@
 
 #include "sim/internal.h"
 
-#define OWN_KEYS   8 /* registers */
-#define OWN_OWNERS 3 /* of sessions and keys; they are numbered from 0 */
+#define EXTENSION_KEYS   8 /* registers */
+#define EXTENSION_OWNERS 3 /* of sessions and keys; they are numbered from 0 */
 
 /* ---- workload.c ---- */
 
-struct own_history { /* a key's commands in the order applied */
-    struct own_applied {
+struct workload_history { /* a key's commands in the order applied */
+    struct workload_write {
         raft_index index;
         uint64_t value;
     } * items;
     size_t count, capacity;
 };
 
-struct own_era { /* the histories before a restore */
+struct workload_era { /* the histories before a restore */
     raft_index until;
     uint64_t next_offset; /* the fence offset from that restore on */
-    struct own_history history[OWN_KEYS];
+    struct workload_history history[EXTENSION_KEYS];
 };
 
 /* What the extension knows of a request, beside struct sim_op. */
-struct own_note {
+struct workload_note {
     uint64_t key;               /* its register */
     unsigned slot;              /* the slot of its idempotency key */
     enum session_action action; /* of a session request */
     uint32_t decisions;         /* of an operation: what became of its entries, as bits */
 };
 
-struct own_note *note_of(const struct sim *sim, uint64_t number); /* valid until the next call */
+struct workload_note *note_of(const struct sim *sim, uint64_t number); /* valid until the next call */
 void workload_next(struct sim *sim, struct sim_ask *ask);
 void workload_command(struct sim *sim, struct sim_ask *ask); /* no query */
 void workload_applied(struct sim *sim, raft_index index, uint64_t number);
@@ -46,7 +46,7 @@ void workload_end(struct sim *sim);
 
 /* ---- registers.c: the machine; versions.c: the bundles that it may be given ---- */
 
-#define OWN_VERSIONS 8
+#define EXTENSION_VERSIONS 8
 
 enum sim_version_kind {
     VERSION_SOUND,
@@ -56,7 +56,7 @@ enum sim_version_kind {
     VERSION_PICKY,   /* its migrate fails if the last command has an odd index */
 };
 
-struct own_version {
+struct app_version {
     int64_t number; /* the version number in the app */
     enum sim_version_kind kind;
 };
@@ -67,7 +67,7 @@ void versions_prepare(struct sim *sim);
 void versions_begin(struct sim *sim); /* begins to deploy them */
 void versions_on_event(struct sim *sim);
 
-/* ---- once.c: what must become of every entry that is in a session or under a key ---- */
+/* ---- sessions.c: what must become of every entry that is in a session or under a key ---- */
 
 /* What may become of a command in a session or under a key. */
 #define ONCE_TABLE(X) \
@@ -119,7 +119,7 @@ struct once_key {
 };
 
 struct sim_once {
-    struct once_claim *claims; /* a version's `claim` is its place + 1 */
+    struct once_claim *claims; /* a version's `claim` is its slot + 1 */
     size_t claim_count, claim_capacity;
     uint64_t clock_ms, age_ms;
     uint64_t id_offset;            /* a session's id is its index plus this */
@@ -128,8 +128,8 @@ struct sim_once {
     size_t first_open;     /* all before it are closed */
     struct once_key *keys; /* in the order in which clients made them */
     size_t key_count, key_capacity;
-    uint64_t keys_made[OWN_OWNERS];
-    unsigned *kept_keys; /* places of those kept, oldest first, from `forgotten_keys` on */
+    uint64_t keys_made[EXTENSION_OWNERS];
+    unsigned *kept_keys; /* the slots of the kept keys, oldest first, from `forgotten_keys` on */
     size_t kept_key_count, kept_key_capacity, forgotten_keys, key_bytes;
 };
 
@@ -138,10 +138,10 @@ void once_follow(struct sim_node *node, raft_index index, const struct sim_entry
 void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t number, const struct reply *reply);
 void once_judge_refusal(struct sim_node *node, const struct sim_op *op, const struct reply *reply);
 void once_check_end(struct sim_node *node);
-unsigned once_new_key(struct sim *sim, uint64_t owner); /* one that this owner has not used; returns its place */
+unsigned once_new_key(struct sim *sim, uint64_t owner); /* one that this owner has not used; returns its slot */
 void once_end(struct sim *sim);
 
-/* ---- regulars.c: clients that ask again ---- */
+/* ---- retrying.c: clients that ask again ---- */
 
 #define SIM_CALLS 8 /* of a client, under way at once */
 #define SIM_SLOTS (SIM_CALLS + 1)
@@ -149,7 +149,7 @@ void once_end(struct sim *sim);
 enum sim_way { WAY_PLAIN, WAY_SESSION, WAY_KEYS };
 
 struct sim_call {        /* an operation, retried until it is answered */
-    uint64_t first;      /* its number, which is its first attempt's; 0: the place is free */
+    uint64_t first;      /* its number, which is its first attempt's; 0: the slot is free */
     uint64_t request_id; /* of the attempt under way; 0: none */
     unsigned attempts;
     uint64_t session, sequence; /* or the hash of its key */
@@ -166,7 +166,7 @@ struct sim_call {        /* an operation, retried until it is answered */
 struct sim_once_plan {                                                /* what a seed draws for them */
     unsigned retrying_clients, by_key, loses_replies, pauses, hoards; /* permille */
     unsigned calls_max;                                               /* operations under way */
-    unsigned owners;                                                  /* 1 to OWN_OWNERS */
+    unsigned owners;                                                  /* 1 to EXTENSION_OWNERS */
     unsigned salts; /* permille of commands under keys: a handler makes them anew in each attempt */
     unsigned busy;  /* permille of all commands: the machine refuses them with 429 */
 };
@@ -176,9 +176,9 @@ struct sim_retrying_client {
     uint64_t owner;
     uint64_t session;         /* 0: none, or not known */
     uint64_t sequence;        /* the last one used in it */
-    bool has_key;             /* it has used a key, ... */
-    unsigned slot;            /* ... and this was the last one */
-    uint64_t session_request; /* ticket of a request to open, renew or close; 0: none */
+    bool has_key;             /* it has used a key */
+    unsigned slot;            /* the slot of its last key */
+    uint64_t session_request; /* request id of a request to open, renew or close; 0: none */
     bool intrudes;            /* that request names the session of another owner */
     enum session_action action;
     struct sim_call calls[SIM_CALLS];
@@ -205,26 +205,26 @@ struct sim_poison {
     uint64_t number;  /* of the command; POISON_DEPLOY for a DEPLOY; 0: none yet */
     raft_index index; /* of its entry */
     uint64_t asked;   /* skips */
-    uint64_t bogus;   /* the ticket of the newest skip that must be refused */
+    uint64_t bogus;   /* the request id of the newest skip that must be refused */
     struct sim_crash_marker markers[SIM_NODES_MAX];
 };
 #define POISON_DEPLOY UINT64_MAX
 #define SIM_SKIPS     (UINT64_C(3) << 62) /* the request ids of skips count up from here */
 
 void poison_begin(struct sim *sim);
-void poison_on_event(struct sim *sim); /* operators look for halted nodes */
+void poison_on_event(struct sim *sim); /* operators check for halted nodes */
 struct host_crash_marker poison_crashes(struct sim_node *node);
 void poison_applying(void *node, raft_index index);
 void poison_process_ended(struct sim_node *node);
-/* The machine is about to apply the command of that number, or has just tried the DEPLOY. true: it must return
- * INTERNAL. */
+/* The machine is about to apply the command of that number, or has just tried the DEPLOY. Returns true if it must
+ * return INTERNAL. */
 bool poison_kills(struct sim_node *node, const struct machine_entry *entry, uint64_t number);
 bool poison_kills_deploy(struct sim_node *node, raft_index index);
 bool poison_may_kill_leader(struct sim *sim);
 bool poison_judge_skipped(struct sim_node *node, uint64_t number, enum error_code code);
 void poison_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply);
 
-/* ---- copies.c: data folders that go back to a former copy ---- */
+/* ---- copies.c: data folders that go back to an older copy ---- */
 
 struct sim_copies {
     bool taken;
@@ -245,8 +245,8 @@ struct sim_restores {
     uint64_t nonce, id;
     uint64_t step; /* of host/replica/restore_log.c */
     size_t offset, piece;
-    size_t leaves_at; /* the operator abandons the restore there, ... */
-    bool aborts;      /* ... or aborts it */
+    size_t leaves_at; /* the operator abandons the restore there */
+    bool aborts;      /* it is aborted there instead */
     unsigned tries;
     struct sim_asked_for { /* the backups that somebody has begun to restore */
         raft_index index;
@@ -286,19 +286,19 @@ void divergence_see_node(struct sim_node *node);
 
 /* ---- extension.c ---- */
 
-enum own_event {
-    OWN_RESTORE,
-    OWN_RESTORE_STEP,
-    OWN_POISON,
-    OWN_COPIES,
-    OWN_DEPLOY,
-    OWN_DIVERGENCE
+enum extension_event {
+    EXTENSION_RESTORE,
+    EXTENSION_RESTORE_STEP,
+    EXTENSION_POISON,
+    EXTENSION_COPIES,
+    EXTENSION_DEPLOY,
+    EXTENSION_DIVERGENCE
 }; /* numbers of EVENT_EXTENSION */
 
 struct extension_state {
     struct buffer body; /* being asked */
-    struct own_history history[OWN_KEYS];
-    struct own_era *eras;
+    struct workload_history history[EXTENSION_KEYS];
+    struct workload_era *eras;
     size_t era_count;
     struct sim_once once;
     struct sim_once_plan plan;
@@ -307,11 +307,11 @@ struct extension_state {
     struct sim_poison poison;
     struct sim_copies copies;
     struct sim_divergence divergence;
-    struct own_note *notes; /* by request number */
+    struct workload_note *notes; /* by request number */
     size_t note_count, note_capacity;
-    struct own_version versions[OWN_VERSIONS + 1]; /* by the numbers of versions_add */
-    struct sim_deploy last_deploy;                 /* the last one that was asked for */
-    struct host_ports ports;                       /* the simulator's functions, which the extension wraps */
+    struct app_version versions[EXTENSION_VERSIONS + 1]; /* by the numbers of versions_add */
+    struct sim_deploy last_deploy;                       /* the last one that was asked for */
+    struct host_ports ports;                             /* the simulator's functions, which the extension wraps */
     struct machine machine;
 };
 

@@ -6,7 +6,7 @@
  *
  *   no node gets past it without a skip; then all do, with the same result (state_agrees and the chains show that)
  *   it is never applied, and its client is never told that it was done, only that it was skipped (command_failed)
- *   a node dies of it at most twice in a row, unless a power cut has damaged its page
+ *   a node dies of it at most twice in a row, unless a power cut has damaged its crash marker
  *   a skip of any other entry is refused
  */
 #include "native/sim/extension.h"
@@ -19,7 +19,7 @@
 
 static void schedule_check(struct sim *sim, uint64_t delay_us)
 {
-    world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = OWN_POISON;
+    world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = EXTENSION_POISON;
 }
 
 void poison_begin(struct sim *sim)
@@ -49,7 +49,7 @@ static void ask(struct sim *sim, struct sim_node *node, raft_index index, bool b
     buffer_deinit(&body);
 }
 
-/* Operators look every election timeout, and sometimes ask for a wrong skip. */
+/* Operators check every election timeout, and sometimes ask for a wrong skip. */
 void poison_on_event(struct sim *sim)
 {
     extension_of(sim)->poison.armed = sim->phase == PHASE_SAFETY;
@@ -70,13 +70,13 @@ void poison_reply(struct sim_node *node, uint64_t request_id, const struct reply
     trace_event(sim, TRACE_REPLY, node->number, request_id, (uint64_t)reply->code);
     if (reply->code != ERROR_OK) return;
     if (request_id == extension_of(sim)->poison.bogus)
-        violate(sim, node, "skip_refused", "an entry that is applied is said to be skipped");
+        violate(sim, node, "skip_refused", "an entry that is applied is reported to be skipped");
     if (extension_of(sim)->poison.number == 0)
         violate(sim, node, "skip_refused", "a skip is done, and nothing was poisoned");
     COVER(sim, poison_skips);
 }
 
-/* ---- deaths ---- */
+/* ---- crash markers ---- */
 
 static struct sim_crash_marker *marker_of(const struct sim_node *node)
 {
@@ -104,7 +104,7 @@ void poison_applying(void *context, raft_index index)
     marker->applying = index;
 }
 
-/* A power cut may lose the last change of the page. */
+/* A power cut may lose the last change of the crash marker. */
 void poison_process_ended(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -119,7 +119,7 @@ static bool die(struct sim_node *node, raft_index index)
     struct sim *sim = node->sim;
     const struct sim_crash_marker *marker = marker_of(node);
     if (marker->count >= CRASHES_MAX && marker->suspect == index)
-        violate(sim, node, "poison_halts", "tries index %" PRIu64 " after %u deaths in a row", index, marker->count);
+        violate(sim, node, "poison_halts", "tries index %" PRIu64 " after %u crashes in a row", index, marker->count);
     COVER(sim, poison_crashes);
     node->expects_fatal = true;
     return true;
@@ -130,7 +130,7 @@ static void strike(struct sim_node *node, raft_index index, uint64_t number)
     struct sim *sim = node->sim;
     extension_of(sim)->poison.number = number;
     extension_of(sim)->poison.index = index;
-    ledger_record(&sim->ledger, index)->skipped = true; /* it will be */
+    ledger_record(&sim->ledger, index)->skipped = true; /* an operator will have it skipped */
     COVER(sim, poison_strikes);
     TRACE(sim, node, "--- index %" PRIu64 " is poisoned", index);
 }
@@ -162,7 +162,7 @@ bool poison_kills_deploy(struct sim_node *node, raft_index index)
     return poison->number == POISON_DEPLOY && poison->index == index && die(node, index);
 }
 
-/* ---- what others ask ---- */
+/* ---- hooks for the checks ---- */
 
 bool poison_may_kill_leader(struct sim *sim)
 {
@@ -177,6 +177,6 @@ bool poison_judge_skipped(struct sim_node *node, uint64_t number, enum error_cod
     const struct sim_poison *poison = &extension_of(node->sim)->poison;
     if (poison->number == 0 || poison->number != number || code != ERROR_COMMAND_FAILED) return false;
     if (host_applied(node->host).index + 1 < poison->index)
-        violate(node->sim, node, "poison_reply_true", "the poisoned command is said to be skipped before it was");
+        violate(node->sim, node, "poison_reply_true", "the poisoned command is reported to be skipped before it was");
     return true;
 }

@@ -1,5 +1,5 @@
 /*
- * The small, fast C machine of the simulator's own workload (workload.c).
+ * The small, fast C machine of the simulator's extension (workload.c).
  *
  * Registers are kept in the form of the version that wrote them: chain and last value are masked with a value that
  * depends on its number (0 for the first one). Code reads with its own mask, so code over another version's state
@@ -28,7 +28,7 @@ struct registers {
     uint64_t version;    /* index of the last command that changed the state */
     struct slot {
         uint64_t count, last, chain;
-    } registers[OWN_KEYS];
+    } registers[EXTENSION_KEYS];
     uint64_t hash;
     struct buffer image;  /* of a snapshot being taken or restored */
     size_t given;         /* bytes already returned */
@@ -45,8 +45,8 @@ static void run_code(struct registers *machine, const struct machine_entry *entr
 static void make_over(struct registers *machine, int64_t number, raft_index index);
 static bool body_arguments(struct slice body, const char *name, struct slice *arguments);
 
-static enum error_code own_load(void *context, const struct machine_entry *entry, struct slice bundle,
-                                struct slice config, struct error *error)
+static enum error_code machine_load(void *context, const struct machine_entry *entry, struct slice bundle,
+                                    struct slice config, struct error *error)
 {
     struct registers *machine = context;
     (void)config, (void)error;
@@ -73,7 +73,7 @@ static enum error_code begin_upgrade(void *context, const struct machine_entry *
     struct registers *machine = context;
     const struct sim *sim = machine->node->sim;
     unsigned found = versions_find(sim, bundle);
-    const struct own_version *next = found > 0 ? &extension_of(sim)->versions[found] : NULL;
+    const struct app_version *next = found > 0 ? &extension_of(sim)->versions[found] : NULL;
     *versions = (struct machine_versions){.from = machine->own.number};
     if (!next || next->kind == VERSION_BROKEN) return error_set(error, ERROR_SCRIPT, "it does not load");
     versions->to = next->number;
@@ -90,18 +90,18 @@ static enum error_code upgraded(struct registers *machine, raft_index index, enu
 }
 
 /* An upgrade takes a few slices; the last one does the work. */
-static enum error_code own_upgrade_begin(void *context, const struct machine_entry *entry, struct slice bundle,
-                                         struct machine_versions *versions, struct error *error)
+static enum error_code machine_upgrade_begin(void *context, const struct machine_entry *entry, struct slice bundle,
+                                             struct machine_versions *versions, struct error *error)
 {
     enum error_code code = begin_upgrade(context, entry, bundle, versions, error);
     return code == ERROR_OK ? code : upgraded(context, entry->index, code);
 }
 
-static enum error_code own_upgrade_step(void *context, uint64_t work_max, bool *more, struct error *error)
+static enum error_code machine_upgrade_step(void *context, uint64_t work_max, bool *more, struct error *error)
 {
     struct registers *machine = context;
     const struct sim_upgrade *upgrade = &machine->node->machine.upgrade;
-    const struct own_version *next = &extension_of(machine->node->sim)->versions[upgrade->version];
+    const struct app_version *next = &extension_of(machine->node->sim)->versions[upgrade->version];
     (void)work_max;
     *more = --machine->slices > 0;
     if (*more) return ERROR_OK;
@@ -115,7 +115,7 @@ static enum error_code own_upgrade_step(void *context, uint64_t work_max, bool *
     return upgraded(machine, upgrade->entry.index, ERROR_OK);
 }
 
-static void own_upgrade_end(void *context)
+static void machine_upgrade_end(void *context)
 {
     ((struct registers *)context)->slices = 0;
 }
@@ -128,7 +128,7 @@ static void make_over(struct registers *machine, int64_t number, raft_index inde
     machine->migrations = hash_pair(machine->migrations ^ index, way);
     machine->form = number;
     machine->hash = machine->version + form_hash(machine);
-    for (unsigned key = 0; key < OWN_KEYS; key++) {
+    for (unsigned key = 0; key < EXTENSION_KEYS; key++) {
         struct slot *slot = &machine->registers[key];
         if (slot->count > 0) slot->chain ^= masks;
         if (slot->count > 0) slot->last ^= masks;
@@ -136,14 +136,14 @@ static void make_over(struct registers *machine, int64_t number, raft_index inde
     }
 }
 
-static enum error_code own_apply(void *context, const struct machine_entry *entry, struct slice body,
-                                 struct buffer *reply)
+static enum error_code machine_apply(void *context, const struct machine_entry *entry, struct slice body,
+                                     struct buffer *reply)
 {
     struct registers *machine = context;
     struct slice arguments;
     uint64_t value, key, mask = form_mask(machine->own.number);
     if (!body_arguments(body, "append", &arguments) || !mp_get_u64(arguments, "value", &value) ||
-        !mp_get_u64(arguments, "key", &key) || key >= OWN_KEYS) {
+        !mp_get_u64(arguments, "key", &key) || key >= EXTENSION_KEYS) {
         reply_write_error(reply, ERROR_BAD_REQUEST, NULL);
         return ERROR_BAD_REQUEST;
     }
@@ -169,12 +169,12 @@ static enum error_code own_apply(void *context, const struct machine_entry *entr
     return ERROR_OK;
 }
 
-static enum error_code own_query(void *context, struct slice body, struct buffer *reply)
+static enum error_code machine_query(void *context, struct slice body, struct buffer *reply)
 {
     struct registers *machine = context;
     struct slice arguments;
     uint64_t key;
-    if (!body_arguments(body, "get", &arguments) || !mp_get_u64(arguments, "key", &key) || key >= OWN_KEYS) {
+    if (!body_arguments(body, "get", &arguments) || !mp_get_u64(arguments, "key", &key) || key >= EXTENSION_KEYS) {
         reply_write_error(reply, ERROR_BAD_REQUEST, NULL);
         return ERROR_BAD_REQUEST;
     }
@@ -189,18 +189,18 @@ static enum error_code own_query(void *context, struct slice body, struct buffer
     return ERROR_OK;
 }
 
-static uint64_t own_hash(void *context)
+static uint64_t machine_hash(void *context)
 {
     const struct registers *machine = context;
     return machine->hash;
 }
 
-static void own_encode(void *context, struct buffer *out)
+static void machine_encode(void *context, struct buffer *out)
 {
     const struct registers *machine = context;
     bool made_over = machine->migrations != 0; /* else the bytes are as without versions */
-    mp_write_array(out, 3 * OWN_KEYS + (made_over ? 3 : 1));
-    for (unsigned key = 0; key < OWN_KEYS; key++) {
+    mp_write_array(out, 3 * EXTENSION_KEYS + (made_over ? 3 : 1));
+    for (unsigned key = 0; key < EXTENSION_KEYS; key++) {
         mp_write_u64(out, machine->registers[key].chain);
         mp_write_u64(out, machine->registers[key].count);
         mp_write_u64(out, machine->registers[key].last);
@@ -212,16 +212,16 @@ static void own_encode(void *context, struct buffer *out)
 }
 
 /* The state is small: it is encoded at once and returned in pieces. */
-static uint64_t own_snapshot_begin(void *context)
+static uint64_t machine_snapshot_begin(void *context)
 {
     struct registers *machine = context;
     buffer_clear(&machine->image);
-    own_encode(machine, &machine->image);
+    machine_encode(machine, &machine->image);
     machine->given = 0;
     return machine->hash;
 }
 
-static bool own_snapshot_step(void *context, size_t work_max, struct buffer *out)
+static bool machine_snapshot_step(void *context, size_t work_max, struct buffer *out)
 {
     struct registers *machine = context;
     size_t left = machine->image.size - machine->given, size = work_max < left ? work_max : left;
@@ -232,14 +232,14 @@ static bool own_snapshot_step(void *context, size_t work_max, struct buffer *out
     return machine->given < machine->image.size;
 }
 
-static void own_snapshot_end(void *context)
+static void machine_snapshot_end(void *context)
 {
     struct registers *machine = context;
     buffer_clear(&machine->image);
 }
 
-static enum error_code own_restore_begin(void *context, const struct machine_entry *entry, struct slice bundle,
-                                         struct error *error)
+static enum error_code machine_restore_begin(void *context, const struct machine_entry *entry, struct slice bundle,
+                                             struct error *error)
 {
     struct registers *machine = context;
     (void)error;
@@ -264,15 +264,15 @@ static enum error_code feed(struct buffer *bytes, bool *whole, struct slice more
     return ERROR_OK;
 }
 
-static enum error_code own_restore_feed(void *context, struct slice bytes, size_t *used, struct error *error)
+static enum error_code machine_restore_feed(void *context, struct slice bytes, size_t *used, struct error *error)
 {
     struct registers *machine = context;
     (void)error;
     return feed(&machine->image, &machine->ended, bytes, used);
 }
 
-static enum error_code own_restore_finish(void *context, const struct machine_entry *entry, uint64_t hash,
-                                          struct error *error)
+static enum error_code machine_restore_finish(void *context, const struct machine_entry *entry, uint64_t hash,
+                                              struct error *error)
 {
     struct registers *machine = context;
     (void)entry;
@@ -287,9 +287,9 @@ static bool read_registers(struct registers *machine, struct slice bytes)
     struct mp_reader reader = mp_reader_of(bytes);
     uint32_t count;
     uint64_t form = 1;
-    bool sound = mp_read_array(&reader, &count) && (count == 3 * OWN_KEYS + 1 || count == 3 * OWN_KEYS + 3);
+    bool sound = mp_read_array(&reader, &count) && (count == 3 * EXTENSION_KEYS + 1 || count == 3 * EXTENSION_KEYS + 3);
     machine->hash = 0;
-    for (unsigned key = 0; sound && key < OWN_KEYS; key++) {
+    for (unsigned key = 0; sound && key < EXTENSION_KEYS; key++) {
         struct slot *slot = &machine->registers[key];
         sound = mp_read_u64(&reader, &slot->chain) && mp_read_u64(&reader, &slot->count) &&
                 mp_read_u64(&reader, &slot->last);
@@ -297,15 +297,15 @@ static bool read_registers(struct registers *machine, struct slice bytes)
     }
     sound = sound && mp_read_u64(&reader, &machine->version);
     machine->migrations = 0;
-    if (sound && count == 3 * OWN_KEYS + 3)
+    if (sound && count == 3 * EXTENSION_KEYS + 3)
         sound = mp_read_u64(&reader, &form) && mp_read_u64(&reader, &machine->migrations);
     machine->form = (int64_t)form;
     machine->hash += machine->version + form_hash(machine);
     return sound;
 }
 
-static enum error_code own_stage_begin(void *context, const struct settings *settings,
-                                       const struct machine_entry *entry, struct slice bundle, struct error *error)
+static enum error_code machine_stage_begin(void *context, const struct settings *settings,
+                                           const struct machine_entry *entry, struct slice bundle, struct error *error)
 {
     struct registers *machine = context;
     (void)settings, (void)entry, (void)bundle, (void)error;
@@ -314,16 +314,16 @@ static enum error_code own_stage_begin(void *context, const struct settings *set
     return ERROR_OK;
 }
 
-static enum error_code own_stage_feed(void *context, struct slice bytes, size_t *used, struct error *error)
+static enum error_code machine_stage_feed(void *context, struct slice bytes, size_t *used, struct error *error)
 {
     struct registers *machine = context;
     (void)error;
     return feed(&machine->staged, &machine->staged_whole, bytes, used);
 }
 
-static enum error_code own_stage_take(void *context, const struct settings *settings, const struct machine_entry *entry,
-                                      struct slice bundle, const struct machine_entry *last, uint64_t hash,
-                                      struct error *error)
+static enum error_code machine_stage_take(void *context, const struct settings *settings,
+                                          const struct machine_entry *entry, struct slice bundle,
+                                          const struct machine_entry *last, uint64_t hash, struct error *error)
 {
     struct registers *machine = context, before = *machine;
     (void)settings, (void)last;
@@ -339,31 +339,31 @@ static enum error_code own_stage_take(void *context, const struct settings *sett
     return error_set(error, ERROR_CORRUPT, "the registers are not those of the backup");
 }
 
-static void own_stage_end(void *context)
+static void machine_stage_end(void *context)
 {
     struct registers *machine = context;
     buffer_clear(&machine->staged);
 }
 
 static const struct machine calls = {
-    .load = own_load,
-    .apply = own_apply,
-    .upgrade_begin = own_upgrade_begin,
-    .upgrade_step = own_upgrade_step,
-    .upgrade_end = own_upgrade_end,
-    .query = own_query,
-    .hash = own_hash,
-    .encode = own_encode,
-    .snapshot_begin = own_snapshot_begin,
-    .snapshot_step = own_snapshot_step,
-    .snapshot_end = own_snapshot_end,
-    .restore_begin = own_restore_begin,
-    .restore_feed = own_restore_feed,
-    .restore_finish = own_restore_finish,
-    .stage_begin = own_stage_begin,
-    .stage_feed = own_stage_feed,
-    .stage_take = own_stage_take,
-    .stage_end = own_stage_end,
+    .load = machine_load,
+    .apply = machine_apply,
+    .upgrade_begin = machine_upgrade_begin,
+    .upgrade_step = machine_upgrade_step,
+    .upgrade_end = machine_upgrade_end,
+    .query = machine_query,
+    .hash = machine_hash,
+    .encode = machine_encode,
+    .snapshot_begin = machine_snapshot_begin,
+    .snapshot_step = machine_snapshot_step,
+    .snapshot_end = machine_snapshot_end,
+    .restore_begin = machine_restore_begin,
+    .restore_feed = machine_restore_feed,
+    .restore_finish = machine_restore_finish,
+    .stage_begin = machine_stage_begin,
+    .stage_feed = machine_stage_feed,
+    .stage_take = machine_stage_take,
+    .stage_end = machine_stage_end,
 };
 
 void registers_new(struct sim_node *node, struct machine *machine)

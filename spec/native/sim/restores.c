@@ -4,7 +4,7 @@
  * restores a damaged backup.
  *
  * What must hold: all machines switch at the same index to a backup that was asked for, whole and undamaged; the state
- * continues from there (workload.c judges answers accordingly); sessions end (once.c). Until then, and after an
+ * continues from there (workload.c judges answers accordingly); sessions end (sessions.c). Until then, and after an
  * aborted restore, nothing has changed. That all nodes agree after every entry is checked in invariants.c.
  */
 #include "native/sim/extension.h"
@@ -19,7 +19,7 @@ enum { STEP_BEGIN, STEP_CHUNK, STEP_COMMIT, STEP_ABORT };
 #define TRIES      10
 #define AT_ONCE_US 1000
 
-static void push(struct sim *sim, uint64_t delay_us, enum own_event number);
+static void push(struct sim *sim, uint64_t delay_us, enum extension_event number);
 static void consider(struct sim *sim);
 static void choose(struct sim *sim, const struct sim_taken *taken);
 static void go_on(struct sim *sim);
@@ -29,7 +29,7 @@ static void over(struct sim *sim);
 void restores_begin(struct sim *sim)
 {
     if (!sim->options.restores) return;
-    push(sim, draw(sim, STREAM_RESTORES, sim->plan.safety_us / 4 + 1), OWN_RESTORE);
+    push(sim, draw(sim, STREAM_RESTORES, sim->plan.safety_us / 4 + 1), EXTENSION_RESTORE);
 }
 
 void restores_end(struct sim *sim)
@@ -40,16 +40,16 @@ void restores_end(struct sim *sim)
 
 void restores_on_event(struct sim *sim, struct sim_event *event)
 {
-    if (event->number == OWN_RESTORE_STEP) {
+    if (event->number == EXTENSION_RESTORE_STEP) {
         go_on(sim);
         return;
     }
     if (sim->phase != PHASE_SAFETY) return;
     consider(sim);
-    push(sim, draw_between(sim, STREAM_RESTORES, sim->plan.election_us, sim->plan.election_us * 12), OWN_RESTORE);
+    push(sim, draw_between(sim, STREAM_RESTORES, sim->plan.election_us, sim->plan.election_us * 12), EXTENSION_RESTORE);
 }
 
-static void push(struct sim *sim, uint64_t delay_us, enum own_event number)
+static void push(struct sim *sim, uint64_t delay_us, enum extension_event number)
 {
     world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = number;
 }
@@ -63,7 +63,7 @@ static void consider(struct sim *sim)
     COVER(sim, restores_begun);
     TRACE(sim, NULL, "somebody restores the backup of %" PRIu64 "%s", extension_of(sim)->restores.meta.index,
           extension_of(sim)->restores.damaged ? ", which is damaged" : "");
-    push(sim, 0, OWN_RESTORE_STEP);
+    push(sim, 0, EXTENSION_RESTORE_STEP);
 }
 
 static void choose(struct sim *sim, const struct sim_taken *taken)
@@ -85,7 +85,7 @@ static void choose(struct sim *sim, const struct sim_taken *taken)
     it->aborts = chance(sim, STREAM_RESTORES, 500);
     it->damaged = chance(sim, STREAM_RESTORES, 120);
     size_t more = sim->plan.deploys_us > 0 ? 3 : 1;
-    size_t weak = 3 + 9 * (3 * OWN_KEYS + more); /* bytes that the C machine's hash does not fully cover */
+    size_t weak = 3 + 9 * (3 * EXTENSION_KEYS + more); /* bytes that the C machine's hash does not fully cover */
     size_t at = (size_t)draw(sim, STREAM_RESTORES, it->bytes.size > weak ? it->bytes.size - weak : 1);
     if (it->damaged) it->bytes.data[at] ^= (uint8_t)(1u << draw(sim, STREAM_RESTORES, 8));
 }
@@ -164,7 +164,7 @@ void restores_write(const struct sim *sim, const struct sim_admin_request *admin
     }
 }
 
-/* ---- what is said, and is it true? ---- */
+/* ---- replies ---- */
 
 void restores_judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
 {
@@ -224,7 +224,8 @@ void restores_settled(struct sim *sim, const struct sim_admin_request *admin, en
         COVER(sim, restores_retried);
         it->tries++;
     }
-    push(sim, draw_between(sim, STREAM_RESTORES, AT_ONCE_US, sim->plan.election_us / 4 + AT_ONCE_US), OWN_RESTORE_STEP);
+    push(sim, draw_between(sim, STREAM_RESTORES, AT_ONCE_US, sim->plan.election_us / 4 + AT_ONCE_US),
+         EXTENSION_RESTORE_STEP);
 }
 
 /* ---- a machine switches ---- */

@@ -1,5 +1,5 @@
 /*
- * Regulars: clients that retry. Some open a session and number their commands, several of them under way at once; some
+ * Clients that retry. Some open a session and number their commands, several of them under way at once; some
  * give each command a key. While the outcome of a command is unknown (it timed out, its node died, the answer was
  * lost) they send it again, unchanged, to any node. They acknowledge replies, pause for longer than their session
  * lives, and close it. They also make mistakes: they overrun the window, acknowledge replies that they do not have,
@@ -8,8 +8,8 @@
  * They have different owners. All owners use the same keys, and some clients try to use, renew or close the session of
  * another owner. Some commands under keys come from a handler, which makes a new salt in each attempt.
  *
- * Their answers are judged like those of any client (judge.c), where an operation lasts from its first attempt to its
- * answer, and by the rules of sessions and keys (once.c).
+ * Their answers are judged like those of any client (replies.c), where an operation lasts from its first attempt to its
+ * answer, and by the rules of sessions and keys (sessions.c).
  */
 #include "native/sim/extension.h"
 
@@ -84,7 +84,7 @@ void retrying_plan(struct sim *sim)
         settings->session_bytes_max = 65536;
         settings->sessions_max = sessions_max;
     }
-    plan->owners = (unsigned)DRAW(sim, 1, 2, OWN_OWNERS);
+    plan->owners = (unsigned)DRAW(sim, 1, 2, EXTENSION_OWNERS);
     plan->salts = (unsigned)DRAW(sim, 0, 500);
     plan->busy = (unsigned)DRAW(sim, 0, 0, 200);
     if (!short_lived) plan->pauses = 0;
@@ -103,7 +103,7 @@ void retrying_begin(struct sim *sim)
     }
 }
 
-/* Regulars that pause go on, because there must be progress, and there may be no other clients. */
+/* Clients that pause go on, because there must be progress, and there may be no other clients. */
 void retrying_wake(struct sim *sim)
 {
     for (unsigned client = 0; client < sim->plan.clients && extension_of(sim)->plan.pauses > 0; client++) {
@@ -186,7 +186,7 @@ void retrying_turn(struct sim *sim, unsigned client, unsigned node)
     clients_schedule(sim, client, up && !plain ? retry_or_ask(sim, client, node) : 0);
 }
 
-/* After the safety phase, retries could prevent progress where entries are sent one at a time. So each regular has
+/* After the safety phase, retries could prevent progress where entries are sent one at a time. So each client has
  * only one request under way then. */
 static bool is_busy(const struct sim *sim, unsigned client)
 {
@@ -221,7 +221,7 @@ static bool send_session_request(struct sim *sim, unsigned client, unsigned node
     return true;
 }
 
-/* Now and then, a client of another owner that has a session. Otherwise null. */
+/* Now and then returns a client of another owner that has a session, and otherwise null. */
 static const struct sim_retrying_client *draw_victim(struct sim *sim, const struct sim_retrying_client *intruder)
 {
     if (sim->phase != PHASE_SAFETY || !chance(sim, STREAM_RETRYING, INTRUDES)) return NULL;
@@ -230,7 +230,7 @@ static const struct sim_retrying_client *draw_victim(struct sim *sim, const stru
     return victim->session != 0 && victim->owner != intruder->owner ? victim : NULL;
 }
 
-/* The first sequence of the session without an answer. */
+/* Returns the first sequence number of the session that has no answer. */
 static uint64_t unresolved(const struct sim_retrying_client *retrying)
 {
     uint64_t oldest = retrying->sequence + 1;
@@ -259,7 +259,7 @@ static void ask_new(struct sim *sim, unsigned client, unsigned node, struct sim_
     ask(sim, client, node, call);
 }
 
-/* Gives the command a sequence or key: a new one, or by mistake a used one. false: it must wait. */
+/* Gives the command a sequence or key: a new one, or by mistake a used one. Returns false if the command must wait. */
 static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call)
 {
     bool mistake = sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, MISTAKES);
@@ -291,7 +291,7 @@ static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, str
     return true;
 }
 
-/* The first attempt, or a retry with the same body. A handler has few salts, so that some attempts are equal. */
+/* Sends the first attempt, or a retry with the same body. A handler has few salts, so that some attempts are equal. */
 static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call *call)
 {
     bool keyed = extension_of(sim)->retrying_clients[client].way == WAY_KEYS;
@@ -321,7 +321,7 @@ static uint32_t draw_timeout(struct sim *sim)
     return (uint32_t)draw_between(sim, STREAM_RETRYING, min, max);
 }
 
-/* ---- what becomes of it ---- */
+/* ---- outcomes ---- */
 
 void retrying_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome, const struct reply *reply)
 {

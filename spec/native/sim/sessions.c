@@ -242,7 +242,7 @@ static void keep(struct sim *sim, raft_index index, const struct once_claim *cla
     if (session->highest > window) raise_floor(once, session, session->highest - window);
 }
 
-/* A SESSION entry. */
+/* Follows a SESSION entry. */
 static void follow_session_request(struct sim *sim, raft_index index, const struct once_claim *claim)
 {
     struct sim_once *once = &extension_of(sim)->once;
@@ -274,7 +274,8 @@ void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t numbe
     ledger_follow(node);
     if (note_of(sim, number)->action == SESSION_CLOSE) {
         if (find_open(sim, op->session, op->provenance.owner)) {
-            violate(sim, node, "session_true", "session %" PRIu64 " is said to be closed, and is open", op->session);
+            violate(sim, node, "session_true", "session %" PRIu64 " is reported to be closed, and is open",
+                    op->session);
         }
         return;
     }
@@ -285,7 +286,7 @@ void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t numbe
                (renewed ? id == op->session : opened_at > op->floor && session->holder == 0);
     if (!own) {
         violate(sim, node, "session_true",
-                "request %" PRIu64 " is told of session %" PRIu64 ", which is none, another's, or older than it",
+                "request %" PRIu64 " is told of session %" PRIu64 ", which does not exist, is another's, or is too old",
                 number, id);
         return;
     }
@@ -304,7 +305,7 @@ void once_judge_refusal(struct sim_node *node, const struct sim_op *op, const st
     bool usable = session && session->open && session->owner == op->provenance.owner;
     if (op->kind == REQUEST_SESSION) true_reply = decision == ONCE_expired && op->session && session && !usable;
     if (true_reply) return;
-    violate(sim, node, "session_true", "a request of operation %" PRIu32 " is told %s, and it is not so", op->first,
+    violate(sim, node, "session_true", "a request of operation %" PRIu32 " is told %s, which is not true", op->first,
             error_name(reply->code));
 }
 
@@ -322,8 +323,7 @@ void once_check_end(struct sim_node *node)
     if (!sound || !slice_equal(buffer_slice(&bytes), buffer_slice(&more)) ||
         sessions_hash(held) != sessions_hash(&again) || held->count != again.count || held->bytes != again.bytes ||
         held->key_bytes != again.key_bytes) {
-        violate(node->sim, node, "sessions_sound", "its sessions, read back from their bytes, are others: %s",
-                error.text);
+        violate(node->sim, node, "sessions_sound", "its sessions, read back from their bytes, differ: %s", error.text);
     }
     const struct sim_once *once = &extension_of(node->sim)->once;
     if (node->sim->ledger.followed == host_applied(node->host).index &&
@@ -405,14 +405,14 @@ unsigned once_new_key(struct sim *sim, uint64_t owner)
     once->keys = memory_grow(once->keys, once->key_count, &once->key_capacity, sizeof *once->keys);
     uint8_t text[8];
     struct request request = {0};
-    if (once->keys_made[owner] < once->keys_made[(owner + 1) % OWN_OWNERS]) COVER(sim, keys_alike);
+    if (once->keys_made[owner] < once->keys_made[(owner + 1) % EXTENSION_OWNERS]) COVER(sim, keys_alike);
     put_u64(text, once->keys_made[owner]++);
     request_key(&request, slice_of(text, sizeof text), 0, NULL);
     once->keys[once->key_count] = (struct once_key){.hash = {request.session, request.sequence}, .owner = owner};
     return (unsigned)once->key_count++;
 }
 
-/* The key under which its operation was sent; null: the entry has another one. */
+/* Returns the key under which the operation was sent, or null if the entry has another one. */
 static struct once_key *key_of(struct sim *sim, const struct once_claim *claim)
 {
     const struct sim_op *op = clients_find(sim, claim->number);

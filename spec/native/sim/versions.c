@@ -17,8 +17,8 @@
 
 #define FILES_MAX 64
 #define TWICE     300 /* permille: two deploys at once, perhaps through two nodes */
-#define AGAIN     250 /* ... the last one again */
-#define UNSURE    600 /* ... the last one again, if its outcome is unknown */
+#define AGAIN     250 /* permille: the last deploy again */
+#define UNSURE    600 /* permille: the last deploy again, if its outcome is unknown */
 
 /* The versions after the first one, whose number is 1. */
 static const struct {
@@ -62,7 +62,7 @@ void versions_prepare(struct sim *sim)
     versions_add(sim, buffer_slice(&sim->bundle));
     sim->deploys.bundles[0].always_loads = !app;
     extension_of(sim)->versions[1] =
-        (struct own_version){1, app ? VERSION_ONE_WAY : VERSION_SOUND}; /* the app itself has no migrate */
+        (struct app_version){1, app ? VERSION_ONE_WAY : VERSION_SOUND}; /* the app itself has no migrate */
     for (size_t row = 0; sim->plan.deploys_us > 0 && row < sizeof rows / sizeof *rows; row++) {
         if (app)
             make_of_app(sim, row);
@@ -76,9 +76,9 @@ static void note(struct sim *sim, size_t row, struct bundle_source *files, size_
     struct buffer bytes = {0};
     bundle_make(files, count, &bytes);
     unsigned version = versions_add(sim, buffer_slice(&bytes));
-    assert(version <= OWN_VERSIONS);
+    assert(version <= EXTENSION_VERSIONS);
     sim->deploys.bundles[version - 1].always_loads = rows[row].kind == VERSION_SOUND;
-    extension_of(sim)->versions[version] = (struct own_version){rows[row].number, rows[row].kind};
+    extension_of(sim)->versions[version] = (struct app_version){rows[row].number, rows[row].kind};
     buffer_deinit(&bytes);
 }
 
@@ -122,7 +122,7 @@ static void make_of_app(struct sim *sim, size_t row)
 
 /* ---- who deploys them ---- */
 
-/* Any version, also the first one again. */
+/* Draws any version, also the first one again. */
 static void choose(struct sim *sim, struct sim_deploy *what)
 {
     struct sim_deploys *deploys = &sim->deploys;
@@ -145,7 +145,7 @@ void versions_begin(struct sim *sim)
 {
     if (sim->plan.deploys_us == 0) return;
     uint64_t delay_us = draw(sim, STREAM_DEPLOYS, sim->plan.deploys_us);
-    world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = OWN_DEPLOY;
+    world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = EXTENSION_DEPLOY;
 }
 
 void versions_on_event(struct sim *sim)

@@ -20,7 +20,8 @@
 static void make_ask(struct sim *sim, struct sim_ask *ask, bool query);
 static void write_append(struct buffer *out, uint64_t value, uint64_t key, size_t padding);
 static void write_get(struct buffer *out, uint64_t key);
-static const struct own_history *history_of(const struct extension_state *own, raft_index index, uint64_t key);
+static const struct workload_history *history_of(const struct extension_state *extension, raft_index index,
+                                                 uint64_t key);
 static void judge_append(struct sim_node *node, const struct sim_op *op, uint64_t number, struct slice body,
                          raft_index shown);
 static void judge_get(struct sim_node *node, const struct sim_op *op, struct slice body);
@@ -44,7 +45,7 @@ static void make_ask(struct sim *sim, struct sim_ask *ask, bool query)
     bool lease = chance(sim, STREAM_CLIENTS, sim->plan.lease);
     bool large = chance(sim, STREAM_CLIENTS, sim->plan.large);
     size_t max = large ? 2000 : sim->plan.padding_max;
-    uint64_t key = draw(sim, STREAM_CLIENTS, OWN_KEYS);
+    uint64_t key = draw(sim, STREAM_CLIENTS, EXTENSION_KEYS);
     size_t padding = (size_t)draw(sim, STREAM_CLIENTS, max + 1);
     note_of(sim, clients->count + 1)->key = key;
     buffer_clear(body);
@@ -89,72 +90,75 @@ static void write_get(struct buffer *out, uint64_t key)
     mp_write_u64(out, key);
 }
 
-struct own_note *note_of(const struct sim *sim, uint64_t number)
+struct workload_note *note_of(const struct sim *sim, uint64_t number)
 {
-    struct extension_state *own = extension_of(sim);
-    while (own->note_count <= number) {
-        own->notes = memory_grow(own->notes, own->note_count, &own->note_capacity, sizeof *own->notes);
-        own->notes[own->note_count++] = (struct own_note){0};
+    struct extension_state *extension = extension_of(sim);
+    while (extension->note_count <= number) {
+        extension->notes =
+            memory_grow(extension->notes, extension->note_count, &extension->note_capacity, sizeof *extension->notes);
+        extension->notes[extension->note_count++] = (struct workload_note){0};
     }
-    return &own->notes[number];
+    return &extension->notes[number];
 }
 
 void workload_applied(struct sim *sim, raft_index index, uint64_t number)
 {
-    struct own_history *history = &extension_of(sim)->history[note_of(sim, number)->key];
+    struct workload_history *history = &extension_of(sim)->history[note_of(sim, number)->key];
     history->items = memory_grow(history->items, history->count, &history->capacity, sizeof *history->items);
-    history->items[history->count++] = (struct own_applied){index, number};
+    history->items[history->count++] = (struct workload_write){index, number};
 }
 
 /* A key's commands as applied up to `index`. */
-static const struct own_history *history_of(const struct extension_state *own, raft_index index, uint64_t key)
+static const struct workload_history *history_of(const struct extension_state *extension, raft_index index,
+                                                 uint64_t key)
 {
     size_t era = 0;
-    while (era < own->era_count && own->eras[era].until <= index) era++;
-    return era < own->era_count ? &own->eras[era].history[key] : &own->history[key];
+    while (era < extension->era_count && extension->eras[era].until <= index) era++;
+    return era < extension->era_count ? &extension->eras[era].history[key] : &extension->history[key];
 }
 
 /* The log index of the entry whose ctx.index this is. */
-static raft_index index_of(const struct extension_state *own, uint64_t fence)
+static raft_index index_of(const struct extension_state *extension, uint64_t fence)
 {
-    size_t era = own->era_count;
-    while (era > 0 && own->eras[era - 1].next_offset > fence) era--;
-    return era > 0 ? fence - own->eras[era - 1].next_offset : fence;
+    size_t era = extension->era_count;
+    while (era > 0 && extension->eras[era - 1].next_offset > fence) era--;
+    return era > 0 ? fence - extension->eras[era - 1].next_offset : fence;
 }
 
-/* The former history is kept for late answers. */
+/* The earlier history is kept for late answers. */
 void workload_restored(struct sim *sim, const struct machine_entry *commit, raft_index backup)
 {
-    struct extension_state *own = extension_of(sim);
-    uint64_t highest = commit->index + (own->era_count > 0 ? own->eras[own->era_count - 1].next_offset : 0);
+    struct extension_state *extension = extension_of(sim);
+    uint64_t highest =
+        commit->index + (extension->era_count > 0 ? extension->eras[extension->era_count - 1].next_offset : 0);
     if (commit->fence_offset <= highest)
         violate(sim, NULL, "restored_whole", "fences start again at %" PRIu64 ", after they had reached %" PRIu64,
                 commit->fence_offset, highest);
-    struct own_history now[OWN_KEYS] = {0};
-    for (unsigned key = 0; key < OWN_KEYS; key++) {
-        const struct own_history *then = history_of(own, backup, key);
+    struct workload_history now[EXTENSION_KEYS] = {0};
+    for (unsigned key = 0; key < EXTENSION_KEYS; key++) {
+        const struct workload_history *then = history_of(extension, backup, key);
         while (now[key].count < then->count && then->items[now[key].count].index <= backup) now[key].count++;
         now[key].capacity = now[key].count + 1;
         now[key].items = memory_zero(now[key].capacity, sizeof *now[key].items);
         if (now[key].count > 0) memcpy(now[key].items, then->items, now[key].count * sizeof *now[key].items);
     }
-    own->eras = memory_resize(own->eras, own->era_count + 1, sizeof *own->eras);
-    struct own_era *era = &own->eras[own->era_count++];
+    extension->eras = memory_resize(extension->eras, extension->era_count + 1, sizeof *extension->eras);
+    struct workload_era *era = &extension->eras[extension->era_count++];
     era->until = commit->index;
     era->next_offset = commit->fence_offset;
-    memcpy(era->history, own->history, sizeof era->history);
-    memcpy(own->history, now, sizeof now);
+    memcpy(era->history, extension->history, sizeof era->history);
+    memcpy(extension->history, now, sizeof now);
 }
 
 void workload_end(struct sim *sim)
 {
-    struct extension_state *own = extension_of(sim);
-    for (unsigned key = 0; key < OWN_KEYS; key++) memory_free(own->history[key].items);
-    for (size_t i = 0; i < own->era_count * OWN_KEYS; i++)
-        memory_free(own->eras[i / OWN_KEYS].history[i % OWN_KEYS].items);
-    memory_free(own->eras);
-    memory_free(own->notes);
-    buffer_deinit(&own->body);
+    struct extension_state *extension = extension_of(sim);
+    for (unsigned key = 0; key < EXTENSION_KEYS; key++) memory_free(extension->history[key].items);
+    for (size_t i = 0; i < extension->era_count * EXTENSION_KEYS; i++)
+        memory_free(extension->eras[i / EXTENSION_KEYS].history[i % EXTENSION_KEYS].items);
+    memory_free(extension->eras);
+    memory_free(extension->notes);
+    buffer_deinit(&extension->body);
 }
 
 void workload_judge(struct sim_node *node, const struct sim_op *op, uint64_t number, const struct reply *reply,
@@ -174,7 +178,8 @@ static void judge_append(struct sim_node *node, const struct sim_op *op, uint64_
                          raft_index shown)
 {
     uint64_t index = 0, count = 0;
-    const struct own_history *history = history_of(extension_of(node->sim), shown, note_of(node->sim, op->first)->key);
+    const struct workload_history *history =
+        history_of(extension_of(node->sim), shown, note_of(node->sim, op->first)->key);
     bool reported = mp_get_u64(body, "index", &index) && mp_get_u64(body, "count", &count);
     if (!reported || index_of(extension_of(node->sim), index) != shown || count == 0 || count > history->count ||
         history->items[count - 1].value != number) {
@@ -194,7 +199,7 @@ static void judge_get(struct sim_node *node, const struct sim_op *op, struct sli
         return;
     }
     version = index_of(extension_of(sim), version);
-    const struct own_history *history =
+    const struct workload_history *history =
         history_of(extension_of(sim), sim->clients.shown_at, note_of(node->sim, op->first)->key);
     bool begins =
         count <= history->count &&

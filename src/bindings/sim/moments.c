@@ -10,14 +10,14 @@
  * t text, y the msgpack body; M message, S changes of a state, R request, C cut connections: see the functions
  * below. */
 static const char *const moment_formats[MOMENT_KINDS] = {
-    [MOMENT_start] = "n#ab",   [MOMENT_stop] = "n#",       [MOMENT_stopped] = "n#",    [MOMENT_crash] = "n#t",
-    [MOMENT_fatal] = "n#t",    [MOMENT_kept] = "nab",      [MOMENT_role] = "n#ap",     [MOMENT_state] = "nS",
-    [MOMENT_send] = "np#M",    [MOMENT_receive] = "np#",   [MOMENT_double] = "np#",    [MOMENT_lost] = "np#t",
-    [MOMENT_hello] = "npt",    [MOMENT_parted] = "np",     [MOMENT_persist] = "n#abc", [MOMENT_bootstrap] = "n",
-    [MOMENT_written] = "n#at", [MOMENT_reported] = "n#at", [MOMENT_apply] = "n#hy",    [MOMENT_ask] = "n#Ry",
-    [MOMENT_reply] = "n#ty",   [MOMENT_settle] = "n#R",    [MOMENT_fault] = "t",       [MOMENT_cut] = "uC",
-    [MOMENT_ail] = "nuta",     [MOMENT_well] = "nt",       [MOMENT_phase] = "ta",      [MOMENT_log] = "nat",
-    [MOMENT_violation] = "nt", [MOMENT_snapshot] = "n#t",  [MOMENT_compacted] = "n#",  [MOMENT_restored] = "n#h",
+    [MOMENT_start] = "n#ab",    [MOMENT_stop] = "n#",       [MOMENT_stopped] = "n#",    [MOMENT_crash] = "n#t",
+    [MOMENT_fatal] = "n#t",     [MOMENT_kept] = "nab",      [MOMENT_role] = "n#ap",     [MOMENT_state] = "nS",
+    [MOMENT_send] = "np#M",     [MOMENT_receive] = "np#",   [MOMENT_duplicate] = "np#", [MOMENT_lost] = "np#t",
+    [MOMENT_hello] = "npt",     [MOMENT_hangup] = "np",     [MOMENT_persist] = "n#abc", [MOMENT_bootstrap] = "n",
+    [MOMENT_written] = "n#at",  [MOMENT_reported] = "n#at", [MOMENT_apply] = "n#hy",    [MOMENT_ask] = "n#Ry",
+    [MOMENT_reply] = "n#ty",    [MOMENT_settle] = "n#R",    [MOMENT_fault] = "t",       [MOMENT_cut] = "uC",
+    [MOMENT_impaired] = "nuta", [MOMENT_recovered] = "nt",  [MOMENT_phase] = "ta",      [MOMENT_log] = "nat",
+    [MOMENT_violation] = "nt",  [MOMENT_snapshot] = "n#t",  [MOMENT_compacted] = "n#",  [MOMENT_restored] = "n#h",
 };
 
 /* The fields of each type of message, besides the term. */

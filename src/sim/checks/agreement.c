@@ -16,11 +16,9 @@ static bool missing(struct sim *sim, const struct sim_node *node, const char *wh
     return false;
 }
 
-/*
- * This node is not a member and will not become one: it is down or wiped, or its former incarnation is still a member.
- * A node that was down while all the members it knows were removed waits for somebody to tell it that it was removed,
- * too.
- */
+/* Will this node, which is not a member, stay out for good? It does if it is idle or wiped, or if its previous
+ * incarnation is still a member. So does a node that was down while all the members that it knows were removed: nobody
+ * tells it of its own removal. */
 static bool stays_out(const struct sim_node *node, const struct raft_configuration *now)
 {
     struct sim *sim = node->sim;
@@ -35,7 +33,8 @@ static bool stays_out(const struct sim_node *node, const struct raft_configurati
     return true;
 }
 
-/* Timers may keep a cluster busy for ever. A cluster that is driven by hand is quick enough for all but fast ones. */
+/* Do the app's timers keep appending entries, so that the cluster never becomes quiet? In a cluster driven by hand only
+ * timers that are due within an election timeout count. */
 static bool ticks(const struct sim_node *leader)
 {
     const struct sim_machine *machine = &leader->machine;
@@ -43,7 +42,7 @@ static bool ticks(const struct sim_node *leader)
     return leader->sim->options.manual ? soon : machine->due_ms != MACHINE_NEVER;
 }
 
-/* The end of the leader's log without the clock entries there. */
+/* Returns the end of the leader's log without the entries that only advance the clock. */
 static raft_index before_ticks(const struct sim_node *leader, raft_index last)
 {
     const struct sim_ledger *ledger = &leader->sim->ledger;
@@ -63,8 +62,8 @@ static bool has_all(const struct sim_node *node, raft_index last, bool or_more)
     return host_applied(node->host).index == last && status.commit_index == last && status.last_index == last;
 }
 
-/* There is a leader, every member that kept its disk (unless `all`: every member that is up) has applied the whole
- * log, and all requests are answered. With `all` no change is left to make either: the preferred server leads, every
+/* Is there a leader, has every member that is up applied the whole log, and are all requests answered? With `all`,
+ * every member that kept its disk must be up, and no change may be left to make: the preferred server leads, every
  * server has its intended role and address, and no other server takes part. */
 bool sim_agrees(struct sim *sim, bool all)
 {
@@ -118,12 +117,12 @@ static void check_status(struct sim_node *node, bool member)
         violate(sim, node, "status_sound", "its status is malformed: %s", error.text);
     }
     if (host_ready(node->host) != member)
-        violate(sim, node, "ready", "is %s, though all is well", member ? "not ready" : "ready and not a member");
+        violate(sim, node, "ready", "is %s in a healthy cluster", member ? "not ready" : "ready and not a member");
     buffer_deinit(&status);
     buffer_deinit(&members);
 }
 
-/* Once the cluster is quiet: the same state everywhere, every member ready, no acknowledged command missing. */
+/* Once the cluster is quiet, every member must be ready and have the same state, with every acknowledged command. */
 void agreement_check_end(struct sim *sim)
 {
     struct buffer first = {0}, other = {0};
@@ -158,8 +157,8 @@ void agreement_check_end(struct sim *sim)
     buffer_deinit(&other);
 }
 
-/* No other server should be offered leadership. `for_good`: nor after a learner is promoted or a pending membership
- * change is done, which may remove this leader. */
+/* Is this leader the preferred server, so that no other should be offered leadership? With `for_good` that must also
+ * hold after learners are promoted and a pending membership change, which may remove this leader, is done. */
 bool agreement_preferred(struct sim *sim, const struct sim_node *leader, bool for_good)
 {
     struct raft_status status = node_status(leader);

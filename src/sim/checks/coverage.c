@@ -82,7 +82,7 @@ static bool reachable(unsigned cell)
            what == GETS_ENTRIES || what == GETS_HEARTBEAT;
 }
 
-/* A blank node has sent no requests. Under an id with a former incarnation it may receive answers to that one; this is
+/* An uninitialized node has sent no requests. It may receive answers to those of a previous incarnation, but this is
  * too rare to require, so it is not counted. */
 void cover_received(struct sim_node *node, const struct raft_message *message)
 {

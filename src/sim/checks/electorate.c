@@ -3,9 +3,9 @@
  *
  * The newest committed configuration is in force, and any later entry of its term or a later one may come into force.
  * No other configuration can decide anything any more, because no log without the committed one wins an election.
- * Pending orders of operators may change each of these, and a spare that was started becomes a voter once it has
- * caught up. Each resulting electorate must keep a majority that has its disks. This is checked before a disk is
- * destroyed, before an order is given, and when the phase begins that heals a majority.
+ * Pending admin requests may change each of these, and a spare that was started becomes a voter once it has caught up.
+ * Each resulting electorate must keep a majority that has its disks. This is checked before a disk is destroyed, before
+ * a request is sent, and when the phase begins that heals a majority.
  */
 #include "sim/internal.h"
 
@@ -100,7 +100,7 @@ static void add(struct sim_electorates *electorates, struct sim_electorate elect
     if (electorates->count < SIM_ELECTORATES) electorates->items[electorates->count++] = electorate;
 }
 
-/* Both halves of a joint configuration, each as an electorate: a majority of both halves is a majority of the joint
+/* Adds each half of a joint configuration as an electorate: a majority of both halves is a majority of the joint
  * one. */
 static void add_configuration(struct sim *sim, const struct raft_configuration *configuration,
                               struct sim_electorates *out)
@@ -123,7 +123,8 @@ static void add_configuration(struct sim *sim, const struct raft_configuration *
     if (outgoing.voters) add(out, outgoing);
 }
 
-/* The electorate after the order, if it is carried out. The id of a removed server is free for another incarnation. */
+/* Returns the electorate after the request, if it is carried out. The id of a removed server is free for another
+ * incarnation. */
 static struct sim_electorate after(const struct sim_admin_request *admin, struct sim_electorate electorate)
 {
     uint32_t subject = admin->subject == SIM_NOBODY ? 0 : 1u << admin->subject;
@@ -145,7 +146,7 @@ static struct sim_electorate after(const struct sim_admin_request *admin, struct
     return electorate;
 }
 
-/* Terminates, because there are only so many sets of seven nodes. */
+/* The list grows while it is walked. That ends, because there are only so many sets of seven nodes. */
 void electorates_draw_up(struct sim *sim, const struct sim_admin_request *next, struct sim_electorates *out)
 {
     const struct sim_ledger *ledger = &sim->ledger;

@@ -2,10 +2,9 @@
  * What must hold of elections, logs and commits, checked after every call of a host and at every write. Each check
  * looks only at what has changed on the node since the last one.
  *
- * There are two kinds. violate(): something that a client or a disk could notice (lost, changed, diverged, stale).
- * breach(): a broken rule that would lead to that (a vote that is not durable, an entry of an earlier term counted);
- * left out with options.outcome_only, to show that a mutant does harm. Messages are judged in promises.c, requests in
- * clients.c.
+ * violate() reports what a client or a disk could notice: lost, changed, diverged or stale data. breach() reports a
+ * broken rule that could lead to that, such as a vote that is not durable. The option outcome_only leaves the rules
+ * out, to show that a mutant does harm.
  */
 #include "sim/internal.h"
 
@@ -60,7 +59,7 @@ void check_bootstrap(struct sim_node *node, struct slice configuration)
     uint64_t hash = hash_bytes(configuration.data, configuration.size);
     if (sim->ledger.configuration_hash == 0) sim->ledger.configuration_hash = hash;
     if (hash != sim->ledger.configuration_hash)
-        violate(sim, node, "one_cluster", "bootstraps another configuration than the first node did");
+        violate(sim, node, "one_cluster", "bootstraps a configuration that differs from the first node's");
     configuration_first(sim, configuration);
     /* A wiped node is a member again once the cluster has removed it and let it in with its new incarnation. */
     for (size_t i = 0; node->spare && i < sim->ledger.configuration_count; i++) {
@@ -174,7 +173,8 @@ void check_persist(struct sim_node *node, const struct raft_persist *persist)
     check_entries(node, persist, after->term);
 }
 
-/* A node never cuts off entries that its own disk marks as committed. This holds in a lawless run, too. */
+/* A node never cuts off entries that its own disk marks as committed. This holds even after the other checks are
+ * switched off. */
 static void check_committed_kept(struct sim_node *node, const struct raft_persist *persist)
 {
     raft_index committed = node->disk.committed, from = persist->truncate_from;
@@ -184,8 +184,8 @@ static void check_committed_kept(struct sim_node *node, const struct raft_persis
             "cuts its log from %" PRIu64 " on; its disk says that it is committed up to %" PRIu64, from, committed);
 }
 
-/* Before a node leaves a term: notes how much of that term's leader's log it had, because late messages may still say
- * so. */
+/* When a node leaves a term, this notes how much of that term's leader's log it had, because late messages may still
+ * acknowledge that much. */
 void check_before_durable(struct sim_node *node, const struct raft_persist *persist)
 {
     struct sim_disk *disk = &node->disk;
@@ -211,7 +211,8 @@ void check_after_durable(struct sim_node *node, const struct raft_persist *persi
 
 /* ---- roles ---- */
 
-/* A new leader's log has every index committed in an earlier term. By log matching the newest one speaks for all. */
+/* A new leader's log has every index committed in an earlier term. By log matching it is enough to check the newest
+ * one. */
 static void check_complete(struct sim_node *node, const struct raft *raft, raft_term term)
 {
     struct sim *sim = node->sim;
@@ -419,7 +420,7 @@ static void check_configuration(struct sim_node *node, const struct raft *raft, 
     }
     if (index != status->configuration_index) {
         violate(sim, node, "configuration_recomputed",
-                "goes by the configuration of index %" PRIu64 "; its log's newest is at %" PRIu64,
+                "uses the configuration of index %" PRIu64 "; its log's newest is at %" PRIu64,
                 status->configuration_index, index);
         return;
     }
@@ -432,8 +433,8 @@ static void check_configuration(struct sim_node *node, const struct raft *raft, 
     struct buffer encoded = {0};
     raft_configuration_encode(status->configuration, &encoded);
     if (!slice_equal(buffer_slice(&encoded), stored)) {
-        violate(sim, node, "configuration_recomputed", "goes by another configuration than stands at index %" PRIu64,
-                index);
+        violate(sim, node, "configuration_recomputed",
+                "uses a configuration that differs from the entry at index %" PRIu64, index);
     }
     buffer_deinit(&encoded);
 }
@@ -442,7 +443,7 @@ void check_node(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     const struct raft *raft = host_raft(node->host);
-    if (!raft) return; /* blank */
+    if (!raft) return; /* the node is uninitialized */
     struct sim_watch *watch = &node->watch;
     struct raft_status status = node_status(node);
     if (status.term < watch->term)
@@ -479,7 +480,6 @@ void check_node(struct sim_node *node)
     watch->durable = status.durable_index;
 }
 
-/* Called by the watched machine for every command, before the host knows the reply. */
 void check_apply(struct sim_node *node, const struct machine_entry *entry, uint64_t number, struct slice body,
                  uint64_t reply_hash, uint64_t state_hash)
 {

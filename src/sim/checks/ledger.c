@@ -1,6 +1,6 @@
 /*
- * All indexes, terms and votes seen so far, on any node: what the checks compare with. Arrays by index and term, which
- * grow as needed; nothing is judged here.
+ * All indexes, terms and votes seen so far, on any node: what the checks compare with. They are kept in arrays by index
+ * and term, which grow as needed. Nothing is checked here.
  */
 #include "sim/internal.h"
 
@@ -25,7 +25,7 @@ void ledger_deinit(struct sim_ledger *ledger)
     memory_free(ledger->taken);
 }
 
-/* Makes room for `wanted` items; new ones are zeroed. */
+/* Grows the array to `wanted` items; new ones are zeroed. */
 static void *grow(void *items, size_t *count, size_t *capacity, size_t wanted, size_t size)
 {
     if (wanted <= *count) return items;
@@ -123,7 +123,6 @@ raft_term ledger_term_of(const struct sim_ledger *ledger, const struct raft *raf
     return index < status.first_index ? ledger->records[index].committed_term : 0;
 }
 
-/* A new leader's log up to `last`, as runs of terms. */
 void ledger_set_log(const struct sim_ledger *ledger, struct sim_leadership *leadership, const struct raft *raft,
                     raft_index last)
 {

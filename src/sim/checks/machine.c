@@ -1,5 +1,5 @@
 /*
- * Watches the replicated machine of one lifetime: every call of the host passes through here, so that the checks see
+ * Watches the replicated machine of one process: every call of the host passes through here, so that the checks see
  * each applied entry, its reply and the state after it.
  */
 #include "sim/internal.h"
@@ -28,7 +28,7 @@ static enum error_code watch_load(void *context, const struct machine_entry *ent
     return code;
 }
 
-/* The end of an upgrade, at its beginning or after its last slice. */
+/* Checks an upgrade that has ended: at once, or after its last slice. */
 static enum error_code upgraded(struct sim_machine *machine, enum error_code code, const struct error *error)
 {
     struct sim_node *node = machine->node;
@@ -65,7 +65,7 @@ static enum error_code watch_upgrade_begin(void *context, const struct machine_e
     struct sim_node *node = machine->node;
     struct sim *sim = node->sim;
     if (!machine->loaded) violate(sim, node, "init_first", "a version of the app is deployed before INIT");
-    if (machine->staging) breach(sim, node, "deploy_waits", "a version is deployed while a backup is taken in");
+    if (machine->staging) breach(sim, node, "deploy_waits", "a version is deployed while a backup is being received");
     if (machine->upgrade.version != 0) violate(sim, node, "deploy_alone", "a version is deployed within another");
     machine->upgrade = (struct sim_upgrade){.version = versions_find(sim, bundle), .entry = *entry};
     machine->upgrade.before = machine->inner.hash(machine->inner.context);
@@ -82,7 +82,7 @@ static enum error_code watch_upgrade_step(void *context, uint64_t work_max, bool
     if (!*more) return upgraded(machine, code, error);
     COVER(node->sim, deploys_sliced);
     if (machine->inner.hash(machine->inner.context) != machine->upgrade.before)
-        violate(node->sim, node, "deploy_whole", "half of a version's work is in the hash of the state");
+        violate(node->sim, node, "deploy_whole", "an unfinished upgrade is in the hash of the state");
     return code;
 }
 
@@ -92,7 +92,7 @@ static void watch_upgrade_end(void *context)
     machine->inner.upgrade_end(machine->inner.context);
     machine->upgrade.version = 0;
     if (machine->inner.hash(machine->inner.context) != machine->upgrade.before)
-        violate(machine->node->sim, machine->node, "deploy_whole", "what is given up has changed the state");
+        violate(machine->node->sim, machine->node, "deploy_whole", "an abandoned upgrade has changed the state");
 }
 
 /* During an upgrade the host asks the machine for nothing else. */
@@ -220,7 +220,7 @@ static uint64_t watch_snapshot_begin(void *context)
     if (machine->inner.snapshot_begin(machine->inner.context) != hash)
         violate(machine->node->sim, machine->node, "state_agrees", "begins a snapshot of another state than it has");
     machine->sum = hash ^ machine->skew ^ machine->damaged;
-    machine->sum ^= machine->inner.snapshot_sum ? hash : 0; /* the machine's own sum takes its place */
+    machine->sum ^= machine->inner.snapshot_sum ? hash : 0; /* the machine's own sum replaces the hash */
     return hash ^ machine->skew;
 }
 

@@ -24,8 +24,8 @@ static bool one_holds(const struct question *question, const struct raft_id *id,
     return server && holds(question, node, server->incarnation);
 }
 
-/* A majority of the voters, and of the outgoing ones if there are any. Counted here, because the core's counting is
- * being tested. */
+/* Does it hold for a majority of the voters, and of the outgoing ones if there are any? This counts by itself, because
+ * the core's counting is being tested. */
 static bool majority(const struct question *question, is_held *holds)
 {
     const struct raft_configuration *configuration = question->configuration;
@@ -65,7 +65,7 @@ bool check_is_quorum(struct sim_node *node, uint32_t nodes)
     return majority(&question, is_among);
 }
 
-/* Has a vote in the incoming half, or (`either`) in one of the halves. */
+/* Does the server vote in the incoming half, or with `either` in any half? */
 static bool votes(const struct raft_configuration *configuration, const struct raft_id *id, bool either)
 {
     const struct raft_server *server = raft_configuration_find(configuration, id);
@@ -149,7 +149,7 @@ void check_leader_is_voter(struct sim_node *node, const struct raft *raft, const
         (node->watch.stays_voter && status->configuration->outgoing_count == 0) ||
         raft_log_term(raft, status->commit_index) != status->term)
         return;
-    breach(node->sim, node, "removed_leader_steps_down", "%s at %" PRIu64 " is committed, and it leads on",
+    breach(node->sim, node, "removed_leader_steps_down", "%s at %" PRIu64 " is committed, and it still leads",
            status->configuration->outgoing_count > 0 ? "the joint configuration" : "the configuration without it",
            status->configuration_index);
 }
@@ -158,7 +158,8 @@ void check_leader_is_voter(struct sim_node *node, const struct raft *raft, const
 void check_transfer(struct sim_node *node, const struct raft_status *status)
 {
     if (status->role == RAFT_LEADER || raft_id_none(&status->transfer_target)) return;
-    breach(node->sim, node, "transfer_ends", "hands leadership to %s, and does not lead", status->transfer_target.text);
+    breach(node->sim, node, "transfer_ends", "transfers leadership to %s, and does not lead",
+           status->transfer_target.text);
 }
 
 /*
@@ -203,25 +204,25 @@ bool check_is_stranger(const struct sim_node *node, const struct raft_message *m
     return !raft_configuration_find(status.configuration, &message->from);
 }
 
-/* What the node made of the message. `before` is its term until then; it campaigns only for the leader of that term. */
+/* Neither a stranger's answer nor the TIMEOUT_NOW of an older term may change the node's term. */
 void check_term_change(struct sim_node *node, const struct raft_message *message, raft_term before, bool stranger)
 {
-    bool reported = message->type == RAFT_TIMEOUT_NOW && message->term < before;
-    if (!node_up(node) || !(reported || stranger)) return;
+    bool old_timeout = message->type == RAFT_TIMEOUT_NOW && message->term < before;
+    if (!node_up(node) || !(old_timeout || stranger)) return;
     struct raft_status status = node_status(node);
     if (status.term == before) return;
     if (stranger) {
         breach(node->sim, node, "stranger_ignored",
-               "goes from term %" PRIu64 " to %" PRIu64 " because %s says so, which is in no part of its configuration",
-               before, status.term, message->from.text);
+               "goes from term %" PRIu64 " to %" PRIu64 " because of %s, which is not in its configuration", before,
+               status.term, message->from.text);
     } else {
         breach(node->sim, node, "old_timeout_now",
-               "campaigns in term %" PRIu64 " because the leader of term %" PRIu64 " said so, in term %" PRIu64,
+               "campaigns in term %" PRIu64 " because the leader of term %" PRIu64 " told it to, in term %" PRIu64,
                status.term, message->term, before);
     }
 }
 
-/* The node has stopped by itself: a committed configuration no longer names it, and an earlier one did. */
+/* A node may stop by itself only if a committed configuration no longer names it, and an earlier one did. */
 void check_removed(struct sim_node *node)
 {
     struct sim *sim = node->sim;

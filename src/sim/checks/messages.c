@@ -7,8 +7,8 @@
 #include <inttypes.h>
 #include <string.h>
 
-/* Rounds start again with each process of a leader. An echo of a former one would confirm rounds that have not begun
- * yet. */
+/* Rounds start again with each process of a leader. An echo of an earlier process would confirm rounds that have not
+ * begun yet. */
 static void check_echo(struct sim_node *node, const struct raft_message *message)
 {
     const struct sim_node *leader = node_find(node->sim, &message->to);
@@ -28,7 +28,7 @@ static void check_pre_voted(struct sim_node *node, raft_term term)
     uint32_t granted = watch->pre_term == term ? watch->pre_granted : 0;
     if (check_is_quorum(node, granted | 1u << node->number)) return;
     breach(node->sim, node, "pre_voted",
-           "asks for votes in term %" PRIu64 ", which are granted beforehand by (bits) %x only", term, granted);
+           "asks for votes in term %" PRIu64 ", with pre-votes from the nodes %x (bits) only", term, granted);
 }
 
 static void promise(struct sim_node *node, raft_term term, const struct sim_node *candidate)
@@ -117,8 +117,9 @@ static void check_append(struct sim_node *node, const struct raft_message *messa
         const struct raft_entry *entry = &append->entries[i];
         raft_index index = append->prev_index + 1 + i;
         if (entry->index != index || entry->term != ledger_leader_term_at(&sim->ledger, message->term, index)) {
-            violate(sim, node, "append_own_log", "sends index %" PRIu64 " of term %" PRIu64 " at place %" PRIu64,
-                    entry->index, entry->term, index);
+            violate(sim, node, "append_own_log",
+                    "sends index %" PRIu64 " of term %" PRIu64 " in place of index %" PRIu64, entry->index, entry->term,
+                    index);
             return;
         }
         check_entry_seen(node, entry);
@@ -197,7 +198,7 @@ void check_entry_seen(struct sim_node *node, const struct raft_entry *entry)
     }
 }
 
-/* ---- what a message does to whom it reaches ---- */
+/* ---- what a message does to its receiver ---- */
 
 /* The node's state before it gets a message. */
 struct sim_received {
@@ -233,7 +234,7 @@ static void capture_before(struct sim_node *node, const struct raft_message *mes
     if (peer) before->peer = *peer;
     struct sim_watch *watch = &node->watch;
     if (message->type == RAFT_VOTE && message->vote.pre && message->vote.granted) {
-        if (message->term < watch->pre_term) return; /* late */
+        if (message->term < watch->pre_term) return; /* a late pre-vote */
         if (message->term > watch->pre_term) watch->pre_granted = 0;
         watch->pre_term = message->term;
         watch->pre_granted |= 1u << node_find(node->sim, &message->from)->number;
@@ -272,7 +273,7 @@ static void check_asked(struct sim_node *node, const struct raft_message *messag
     bool changed = after->term != was->term || !raft_id_equal(&after->vote, &was->vote);
     if (message->term >= was->term && loyal && (changed || node->watch.answers_vote)) {
         breach(sim, node, "leader_stickiness",
-               "heeds %s, which asks for votes in term %" PRIu64 ", %" PRIu64 " us after its leader's word",
+               "responds to %s, which asks for votes in term %" PRIu64 ", %" PRIu64 " us after it heard its leader",
                message->from.text, message->term, leads ? 0 : silent_us);
     }
     if (knows && after->term == was->term && changed)
@@ -286,7 +287,7 @@ static void check_asked(struct sim_node *node, const struct raft_message *messag
     }
 }
 
-/* An acknowledgement takes effect; a refusal takes effect only if it is news. */
+/* An acknowledgement takes effect; a refusal takes effect only if it is not stale. */
 static void check_result(struct sim_node *node, const struct raft_message *message, const struct raft_status *after,
                          const struct sim_received *before)
 {
@@ -310,7 +311,7 @@ static void check_result(struct sim_node *node, const struct raft_message *messa
     bool moved = (strcmp(was->progress, is->progress) != 0 && !offered) || is->next < was->next;
     if (!result->success && stray && moved) {
         breach(sim, node, "stray_refusal",
-               "a refusal of what follows %" PRIu64 " is old news: %s has %" PRIu64 ", and is sent %" PRIu64 " next",
+               "a refusal of what follows %" PRIu64 " is stale: %s has %" PRIu64 ", and is sent %" PRIu64 " next",
                result->prev_index, message->from.text, was->match, was->next);
     }
 }
@@ -345,6 +346,6 @@ void check_read(struct sim_node *node, uint64_t asked_us)
         if (watch->echoed_us[n] >= asked_us) confirmed |= 1u << n;
     }
     if (check_is_quorum(node, confirmed)) return;
-    breach(node->sim, node, "read_confirmed", "answers a query that (bits) %x, no majority, have confirmed it may",
+    breach(node->sim, node, "read_confirmed", "answers a query that only the nodes %x (bits) have confirmed",
            confirmed);
 }

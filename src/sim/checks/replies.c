@@ -1,11 +1,11 @@
 /*
- * Is what a client was told true?
+ * Checks that what a client was told is true.
  *
  * The applied commands, in the order of their indexes, are the one history that a linearizable service may show.
  * invariants.c checks that all nodes apply the same commands with the same replies and states, so no search is needed
- * here. An answered command must be in that history with that reply. A query's answer must be what the machine
- * returned on some node for that operation. Neither may lie before anything that an earlier finished request has shown
- * (the `floor`). A command that was definitely refused must never be in the history.
+ * here. An answered command must be in that history with that reply. A query's answer must be what the machine returned
+ * on some node for that operation. Neither may lie before anything that an earlier finished request has shown (the
+ * `floor`). A command that was definitely refused must never be in the history.
  *
  * An operation that is retried is one command: every attempt gets the same reply, and the operation has definitely
  * failed once each of its attempts has.
@@ -16,7 +16,7 @@
 
 #include <inttypes.h>
 
-/* The machine gives that code, not the host. */
+/* Does this code come from the machine rather than the host? */
 static bool is_by_machine(enum error_code code)
 {
     switch (code) {
@@ -29,7 +29,7 @@ static bool is_by_machine(enum error_code code)
     }
 }
 
-/* These codes may answer sound requests; any other means that something is broken. */
+/* Only some errors may answer a valid request; any other means that something is broken. */
 static void judge_error(struct sim_node *node, const struct sim_op *op, const struct reply *reply)
 {
     struct sim *sim = node->sim;
@@ -43,7 +43,7 @@ static void judge_error(struct sim_node *node, const struct sim_op *op, const st
     else if (!judge_is_passing(reply->code) && !judge_is_busy(sim, reply))
         violate(sim, node, "reply_sound", "a sound request is answered %s", error_name(reply->code));
     const struct sim_op *root = &sim->clients.ops[op->first - 1];
-    if (error_is_definite(reply->code) && root->applied && root->live_attempts == 1) { /* this attempt */
+    if (error_is_definite(reply->code) && root->applied && root->live_attempts == 1) { /* only this attempt is left */
         violate(sim, node, "definite_means_never", "a command applied at %" PRIu64 " is answered %s", root->applied,
                 error_name(reply->code));
     }
@@ -112,21 +112,21 @@ static bool judge_command(struct sim_node *node, const struct sim_op *op, uint64
 enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number, const struct reply *reply,
                              raft_index *shown)
 {
-    const struct sim_extension *own = node->sim->extension;
-    if (own && own->judge_skipped(node, number, reply->code)) return OUTCOME_DEFINITE;
+    const struct sim_extension *extension = node->sim->extension;
+    if (extension && extension->judge_skipped(node, number, reply->code)) return OUTCOME_DEFINITE;
     if (!is_by_machine(reply->code) || judge_is_busy(node->sim, reply)) {
         judge_error(node, op, reply);
         return error_is_definite(reply->code) ? OUTCOME_DEFINITE : OUTCOME_UNKNOWN;
     }
     if (op->kind == REQUEST_SESSION) {
-        own->judge_session(node, op, number, reply);
+        extension->judge_session(node, op, number, reply);
         return OUTCOME_ANSWERED;
     }
     uint64_t hash = machine_reply_hash(reply->code, reply->body);
     const struct sim_op *root = &node->sim->clients.ops[op->first - 1];
     bool sound = op->kind == REQUEST_QUERY ? judge_query(node, op, number, hash, shown)
                                            : judge_command(node, root, op->first, hash, shown);
-    if (sound && own) own->judge(node, root, op->first, reply, *shown);
+    if (sound && extension) extension->judge(node, root, op->first, reply, *shown);
     return OUTCOME_ANSWERED;
 }
 

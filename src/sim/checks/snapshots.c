@@ -35,8 +35,8 @@ static void check_complete(struct sim_node *node, const struct raft_snapshot_met
             meta->index, meta->state_hash, record->host_state);
 }
 
-/* The log is replaced: nothing in it after the snapshot may be committed (or it would have the snapshot's last entry,
- * too). */
+/* An install replaces the log. No committed entry from the snapshot's index on may be in it: such a log has the
+ * snapshot's last entry, and must be kept. */
 static void check_replaced(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
     const struct sim_disk *disk = &node->disk;
@@ -44,7 +44,7 @@ static void check_replaced(struct sim_node *node, const struct raft_snapshot_met
         const struct sim_index_record *record = ledger_record(&node->sim->ledger, index);
         if (record->committed_term == 0 || record->committed_chain != disk->intended.entries[index - 1].chain) continue;
         breach(node->sim, node, "keeps_committed",
-               "gives up index %" PRIu64 ", which is committed, for the snapshot at %" PRIu64, index, meta->index);
+               "discards index %" PRIu64 ", which is committed, for the snapshot at %" PRIu64, index, meta->index);
         return;
     }
 }
@@ -55,14 +55,14 @@ static void check_compacted(struct sim_node *node, const struct host_snapshot_jo
     raft_index own = node->disk.snapshots.meta.index;
     if (job->up_to > own || job->meta.index > own) {
         violate(sim, node, "compacts_covered",
-                "gives up its log up to %" PRIu64 " and snapshots before %" PRIu64 "; the one it has is at %" PRIu64,
+                "discards its log up to %" PRIu64 " and snapshots before %" PRIu64 "; the one it has is at %" PRIu64,
                 job->up_to, job->meta.index, own);
     }
     struct raft_status status = node_status(node);
     for (size_t i = 0; i < status.peer_count; i++) {
         raft_index sent = status.peers[i].snapshot_index;
         if (sent == 0 || sent >= job->meta.index) continue;
-        breach(sim, node, "keeps_sent", "gives up the snapshot at %" PRIu64 ", which %s is being sent", sent,
+        breach(sim, node, "keeps_sent", "discards the snapshot at %" PRIu64 ", which %s is being sent", sent,
                status.peers[i].id.text);
     }
 }
@@ -164,7 +164,7 @@ void check_finished(struct sim_node *node, const struct raft_snapshot_meta *meta
     if (!raft_snapshot_meta_equal(&taken->meta, meta) || !slice_equal(buffer_slice(&taken->bytes), bytes)) {
         violate(node->sim, node, "snapshot_agrees",
                 "its snapshot at %" PRIu64 " (%zu bytes, state %016" PRIx64 ", system %016" PRIx64
-                ") is another than was taken before (%zu bytes, state %016" PRIx64 ", system %016" PRIx64 ")",
+                ") differs from the one taken before (%zu bytes, state %016" PRIx64 ", system %016" PRIx64 ")",
                 meta->index, bytes.size, meta->state_hash, meta->system_hash, taken->bytes.size, taken->meta.state_hash,
                 taken->meta.system_hash);
     }

@@ -6,10 +6,7 @@
  * whole or not at all) and loses the rest. So a durable write may never have been reported, and a queued one may be
  * lost.
  *
- * With the real store (disk_real.c) the same queue feeds the store, and the model says what must be there.
- *
- * `intended` holds term and chain of every index as the log will be once the queue is done: what the core believes it
- * has written.
+ * With the real store (real.c) the same queue feeds the store, and the model says what must be there.
  */
 #include "sim/disk/internal.h"
 
@@ -121,7 +118,7 @@ void disk_abandon(struct sim_node *node)
     node->abandoned = node->wiped = true;
 }
 
-/* Weighed towards the extremes: the crash often keeps none of the queue, or all of it. */
+/* The draw is weighted towards the extremes: a crash often keeps none of the queue, or all of it. */
 void disk_crash(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -145,7 +142,7 @@ void disk_crash(struct sim_node *node)
         COVER(sim, kept_writes);
         disk_carry_out(node, op);
     }
-    if (!disk->real) snapshots_crash(node); /* with the real store: before it closes its files */
+    if (!disk->real) snapshots_crash(node); /* with the real store this was done above */
     RECORD(node->sim, node, kept, .values = {keep, disk->count - keep});
     trace_event(sim, TRACE_DISK_CRASH, node->number, keep, disk->log.count);
     forget_ops(disk);
@@ -153,7 +150,7 @@ void disk_crash(struct sim_node *node)
     disk->refusing = false;
 }
 
-/* ---- notes ---- */
+/* ---- queueing ---- */
 
 static struct sim_disk_op *note(struct sim_disk *disk, enum sim_disk_op_kind kind)
 {
@@ -318,7 +315,7 @@ static void drop_writes(struct sim_disk *disk)
     disk->refusing = true;
 }
 
-/* Work that can wait until the reports are sent. Its failure is reported separately. */
+/* The store's maintenance runs after the reports are sent. Its failure is reported separately. */
 static void maintain(struct sim_node *node)
 {
     enum error_code code = real_maintain(node);

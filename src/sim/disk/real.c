@@ -2,10 +2,10 @@
  * The real store (src/store) as a node's disk, on its own lossy VFS: only its data folder survives a crash.
  *
  * The model (disk.c) says what must be there. A write that the store reports as done is done in the model at once. A
- * write that failed, or during which the process died, is in doubt: that transaction is there as a whole or not at
- * all. The next start opens the folder again, and what the store then reports as durable must equal the model, with or
- * without the transaction in doubt. Anything else breaks the contract (store.h), unless data has rotted: then the
- * store may refuse to open, or may have lost the end of the log in the cases listed in disk_rot.c.
+ * write that failed, or during which the process died, is in doubt: that transaction is there as a whole or not at all.
+ * The next start opens the folder again, and what the store then reports as durable must equal the model, with or
+ * without the transaction in doubt. Anything else breaks the contract (store.h), unless data has rotted: then the store
+ * may refuse to open, or may have lost the end of the log in the cases listed in rot.c.
  *
  * Draws come from STREAM_DISK; SQLite's own randomness comes from the VFS.
  */
@@ -20,7 +20,7 @@
 #include <string.h>
 
 #define FOLDER          "/data"
-#define WATERMARK_SYNCS 100 /* of a thousand writes: after these the time has come to sync the mark */
+#define WATERMARK_SYNCS 100 /* permille of the writes: the watermark is synced after them */
 
 /* The VFS's name must be unique in this process; nothing depends on it. */
 struct sim_real *real_new(uint64_t seed)
@@ -43,7 +43,7 @@ void real_free(struct sim_real *real)
 
 /* ---- a start ---- */
 
-/* While the fault lasts the disk has room for its present files and a little more. */
+/* While the fault lasts the disk has space for its present files and a little more. */
 static void limit(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -173,7 +173,7 @@ static void fingerprint_switch(struct sim_fingerprint *fingerprint, const struct
     chains[meta->index] = meta->chain;
 }
 
-/* The model with the transaction in doubt. */
+/* Returns the fingerprint of the model with the transaction in doubt. */
 static struct sim_fingerprint fingerprint_doubt(const struct sim_disk *disk)
 {
     const struct sim_real *real = disk->real;
@@ -224,7 +224,7 @@ static bool may_have_counted(struct sim_node *node)
     return false;
 }
 
-/* Has the store dropped its last batch because of damage, and said so? */
+/* Has the store dropped its last batch because of damage, and reported that? */
 static bool reported_rot(const struct sim_disk *disk, const struct sim_fingerprint *found)
 {
     const struct raft_position end = {disk_term(disk, disk->log.count), disk->log.count};
@@ -232,7 +232,7 @@ static bool reported_rot(const struct sim_disk *disk, const struct sim_fingerpri
            raft_position_reaches(store_durable(disk->real->open)->dropped, end);
 }
 
-/* The node counts as lost until its log has reached its former end again. */
+/* The node counts as lost until its log has reached its previous end again. */
 static void follow_loss(struct sim_node *node, raft_index last)
 {
     struct sim_disk *disk = &node->disk;
@@ -258,7 +258,7 @@ static void judge_dropped(struct sim_node *node)
     real->dropped = dropped;
 }
 
-/* false: data is lost, and the node must not go on. */
+/* Compares the open store with the model. Returns false if data is lost, so that the node must not go on. */
 static bool judge(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -284,7 +284,8 @@ static bool judge(struct sim_node *node)
             disk_abandon(node);
         } else {
             violate(sim, node, "store_contract",
-                    "its store opens with term %" PRIu64 " '%s' log %" PRIu64 " cluster %" PRIx64 "; said was term "
+                    "its store opens with term %" PRIu64 " '%s' log %" PRIu64 " cluster %" PRIx64
+                    "; it had reported term "
                     "%" PRIu64 " '%s' log %" PRIu64 " cluster %" PRIx64 " (%zu writes in doubt)",
                     found.hard_state.term, found.hard_state.vote.text, found.last, found.cluster, model.hard_state.term,
                     model.hard_state.vote.text, model.last, model.cluster, real->doubt_count);
@@ -370,7 +371,7 @@ void real_forget_doubt(struct sim_real *real)
     real->doubt_count = 0;
 }
 
-/* A copy, because the host's memory ends with its process. */
+/* Copies the operations, because the host's memory ends with its process. */
 static void keep_doubt(struct sim_real *real, const struct sim_disk_op *ops, size_t count)
 {
     assert(real->doubt_count == 0);
@@ -413,7 +414,7 @@ static enum error_code read_entries(struct sim_node *node, const struct sim_disk
     return code;
 }
 
-/* One transaction: several writes, or one bootstrap, or one switch to a snapshot, or one compaction. */
+/* Runs one transaction: several writes, a bootstrap, a switch to a snapshot, or a compaction. */
 static enum error_code transact(struct sim_node *node, const struct sim_disk_op *ops, size_t count)
 {
     struct sim_real *real = node->disk.real;
@@ -469,7 +470,6 @@ void real_prepare(struct sim_node *node, bool reading)
         arm(real, VFS_LOSSY_CRASH, 1 + draw(sim, STREAM_DISK, 12));
 }
 
-/* Remembers what is durable, if it has changed. */
 void real_remember(struct sim_node *node)
 {
     struct sim_real *real = node->disk.real;
@@ -518,9 +518,9 @@ enum error_code real_maintain(struct sim_node *node)
     return code;
 }
 
-/* ---- deaths ---- */
+/* ---- crashes ---- */
 
-/* How many operations from `at` on, below `most`, form one transaction. */
+/* Returns how many operations from `at` on, and before `max`, form one transaction. */
 static size_t writes_from(const struct sim_disk *disk, size_t at, size_t max)
 {
     size_t count = 0;
@@ -528,7 +528,7 @@ static size_t writes_from(const struct sim_disk *disk, size_t at, size_t max)
     return count == 0 && at < max && disk->ops[at].kind != DISK_READ ? 1 : count;
 }
 
-/* false: the store has failed or refuses. */
+/* Carries out the first `keep` operations. Returns false if the store has failed or refuses. */
 static bool finish_kept(struct sim_node *node, size_t keep)
 {
     struct sim_disk *disk = &node->disk;
@@ -550,7 +550,7 @@ static bool finish_kept(struct sim_node *node, size_t keep)
     return !disk->real->failed;
 }
 
-/* During the next transaction or the work after it. */
+/* The machine dies during the next transaction or the maintenance after it. */
 static void die_midway(struct sim_node *node, size_t from)
 {
     struct sim *sim = node->sim;

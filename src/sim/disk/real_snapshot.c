@@ -1,6 +1,6 @@
 /*
- * Work on snapshot files, done by the real store (store/snapshot/snapshot.h). The store's results count;
- * disk_snapshot.c follows them and reports contradictions.
+ * Work on snapshot files, done by the real store (store/snapshot/snapshot.h). The store's results count; snapshot.c
+ * follows them and reports contradictions.
  */
 #include "sim/disk/internal.h"
 
@@ -45,14 +45,15 @@ enum error_code real_file_job(struct sim_node *node, const struct host_snapshot_
     vfs_lossy_seed_sqlite(real->vfs);
     enum error_code code = do_job(real, job, report, &error);
     if (code == ERROR_NOT_FOUND || code == ERROR_UNAVAILABLE) {
-        violate(node->sim, node, "store_contract", "what is there of snapshots is not there: %s", error.text);
+        violate(node->sim, node, "store_contract", "a snapshot file that was written is missing: %s", error.text);
         return ERROR_UNAVAILABLE;
     }
     if (code == ERROR_CORRUPT) node->disk.snapshots.lost = true;
     return real_failing(node, code, &error);
 }
 
-/* The ledger has no snapshots of diverged states: those are only in the model of the node's disk. Null: none. */
+/* Returns the bytes of the snapshot at `index`, or null. Snapshots of diverged states are not in the ledger, but only
+ * in the model of the node's disk. */
 static const struct buffer *bytes_taken(const struct sim_node *node, raft_index index)
 {
     for (size_t i = 0; i < SIM_FILES; i++) {
@@ -65,11 +66,9 @@ static const struct buffer *bytes_taken(const struct sim_node *node, raft_index 
     return taken ? &taken->bytes : NULL;
 }
 
-/*
- * After an open: the snapshot that the node starts from has the bytes that were taken. If the store finds the file
- * damaged, the node will find the same when it reads the file, and is lost then. false: the bytes differ without a
- * cause.
- */
+/* After an open, the snapshot that the node starts from must have the bytes that were taken. If the store finds the
+ * file damaged, the node will find the same when it reads the file, and is lost then. Returns false if the bytes differ
+ * without a cause. */
 bool real_own_snapshot(struct sim_node *node)
 {
     struct sim_disk *disk = &node->disk;

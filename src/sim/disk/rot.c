@@ -84,7 +84,7 @@ static bool wal_read(struct slice bytes, struct sim_wal *wal)
 
 /* ---- damage ---- */
 
-/* Any snapshot's file: the node's own, an incoming one, or an obsolete one. Null: there is none. */
+/* Draws any snapshot's file: the node's own, an incoming one, or an obsolete one. Returns null if there is none. */
 static const char *any_snapshot(struct sim_node *node)
 {
     static const char *const files[SIM_FILES] = {
@@ -101,7 +101,7 @@ static const char *any_snapshot(struct sim_node *node)
     return count > 0 ? there[draw(node->sim, STREAM_SNAPSHOTS, count)] : NULL;
 }
 
-/* Any file of the journal, in use or not. Null: there is none. */
+/* Draws any file of the journal, in use or not. Returns null if there is none. */
 static const char *any_segment(struct sim_node *node)
 {
     struct sim_real *real = node->disk.real;
@@ -194,8 +194,8 @@ bool disk_rot(struct sim_node *node)
     return true;
 }
 
-/* The offset of the batch that ends with this entry, and in *content the file up to the batch's end. The bytes are
- * those of store/journal/format.c. */
+/* Finds the offset of the batch that ends with this entry, and shortens *content to the end of that batch. The bytes
+ * are those of store/journal/format.c. */
 static bool find_batch(struct slice *content, raft_index last, uint64_t *at)
 {
     for (*at = 0; *at + SIM_SECTOR <= content->size; *at += SIM_SECTOR) {
@@ -232,7 +232,7 @@ void disk_lose_power(struct sim_node *node)
     node->disk.real->loses_power = false;
 }
 
-/* The mark reveals the loss: a store whose mark vouches for more than is there does not open. */
+/* The watermark reveals the loss: a store whose watermark covers more than is there does not open. */
 bool disk_lose_tail(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -273,7 +273,7 @@ void disk_settle(struct sim_node *node)
     }
 }
 
-/* ---- the real store ---- */
+/* ---- what damage may do to the real store ---- */
 
 bool disk_lacks_lost(const struct sim_disk *disk)
 {
@@ -287,7 +287,7 @@ bool rot_took_last_batch(const struct sim_real *real, const struct sim_fingerpri
     return real->fingerprint_count >= 2 && fingerprint_equal(found, &real->fingerprints[real->fingerprint_count - 2]);
 }
 
-/* An old but intact page in place of the one that was written. Entries are chained, so only the hard state can be
+/* An old but intact page may replace the one that was written. Entries are chained, so only the hard state can be
  * old. */
 static bool undetectable_in_database(const struct sim_real *real, const struct sim_fingerprint *found)
 {
@@ -309,6 +309,6 @@ bool rot_undetectable(const struct sim_real *real, const struct sim_fingerprint 
 
 uint32_t rot_sealed(const struct sim_real *real)
 {
-    struct slice mark;
-    return vfs_lossy_file_read(real->vfs, WATERMARK, &mark) && mark.size >= 80 ? get_u32(mark.data + 72) : 0;
+    struct slice bytes;
+    return vfs_lossy_file_read(real->vfs, WATERMARK, &bytes) && bytes.size >= 80 ? get_u32(bytes.data + 72) : 0;
 }

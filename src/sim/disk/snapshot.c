@@ -3,11 +3,11 @@
  *
  * Work on files has its own queue, as it has its own thread in the node. What a finished snapshot changes in the log
  * goes through the log's queue, after the writes already there: which snapshot the node starts from (ADOPT, INSTALL),
- * and where its log begins (COMPACT, which then deletes files): disk_switch.c.
+ * and where its log begins (COMPACT, which then deletes files): switch.c.
  *
- * After a crash there is what the store promises: the snapshot that the node starts from, and an incoming one as far
- * as it was received (or less, if it was not synced). With the real store (disk_real_snapshot.c) the store decides,
- * and the model knows how much there can be at most.
+ * After a crash there is what the store promises: the snapshot that the node starts from, and an incoming one as far as
+ * it was received (or less, if it was not synced). With the real store (real_snapshot.c) the store decides, and the
+ * model knows how much there can be at most.
  */
 #include "sim/disk/internal.h"
 
@@ -61,7 +61,7 @@ static struct sim_file *file_whole(struct sim_snapshots *snapshots, const struct
     return file && raft_snapshot_meta_equal(&file->meta, meta) ? file : NULL;
 }
 
-/* What the job needs exists. A file that is missing because the disk was full is not the host's mistake. */
+/* Does what the job needs exist? A file that is missing because the disk was full is not the host's mistake. */
 static bool is_there(struct sim_node *node, const struct host_snapshot_job *job)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
@@ -97,7 +97,7 @@ static bool over_rot(const struct sim_snapshots *snapshots, const struct host_sn
            snapshots->rot_at < job->offset + job->max_bytes;
 }
 
-/* The result on the model's disk. */
+/* Returns the job's result on the model's disk. */
 static enum error_code model_job(struct sim_node *node, const struct host_snapshot_job *job)
 {
     struct sim *sim = node->sim;
@@ -168,8 +168,8 @@ static void begin_incoming(struct sim_node *node, const struct host_snapshot_job
             incoming->size_queried ? report->offset == incoming->bytes.size : report->offset <= incoming->bytes.size;
         if (!same) {
             violate(node->sim, node, "store_contract",
-                    "it says %" PRIu64 " bytes are there of the snapshot at %" PRIu64 "; written were %zu",
-                    report->offset, job->meta.index, incoming->bytes.size);
+                    "it says %" PRIu64 " bytes exist of the snapshot at %" PRIu64 "; %zu were written", report->offset,
+                    job->meta.index, incoming->bytes.size);
         } else {
             incoming->bytes.size = report->offset;
         }
@@ -199,7 +199,7 @@ static void receive(struct sim_node *node, const struct host_snapshot_job *job, 
     if (next) there += job->bytes.bytes.size;
     if (node->disk.real && report->offset != UINT64_MAX && report->offset != there) {
         violate(node->sim, node, "store_contract",
-                "it says %" PRIu64 " bytes are there of what comes in; written are %" PRIu64, report->offset, there);
+                "it says %" PRIu64 " bytes of the incoming snapshot exist, not %" PRIu64, report->offset, there);
     }
     report->offset = there;
 }
@@ -310,7 +310,7 @@ void disk_on_file_done(struct sim *sim, struct sim_event *event)
         disk_report_free(report);
     } else {
         if (!job->token && report->code != ERROR_OK)
-            report->kind = DISK_MAINTAIN; /* nobody waits: the end of the process */
+            report->kind = DISK_MAINTAIN; /* nobody waits for it, so the process ends */
         if (job->token || report->code != ERROR_OK)
             disk_send_report(node, report, STREAM_SNAPSHOTS, &snapshots->report_us);
         else
@@ -331,7 +331,7 @@ void snapshot_job_free(struct host_snapshot_job *job)
     memory_free(job);
 }
 
-/* ---- lifetimes ---- */
+/* ---- starts and crashes ---- */
 
 void snapshots_begin(struct sim_node *node)
 {
@@ -386,7 +386,6 @@ void snapshots_deinit(struct sim_snapshots *snapshots)
     meta_free(&snapshots->meta);
 }
 
-/* false: there is no complete file to damage. */
 bool snapshots_rot(struct sim_node *node)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
@@ -398,8 +397,6 @@ bool snapshots_rot(struct sim_node *node)
           snapshots->rot_index);
     return true;
 }
-
-/* ---- work on files ---- */
 
 struct host_snapshot_job *snapshot_job_copy(const struct host_snapshot_job *job)
 {

@@ -3,13 +3,13 @@
  * its log begins.
  *
  * The model's log array keeps compacted entries, and after an install gets the entries that the snapshot covers from
- * the ledger: checks of what is durable find them there. disk_durable leaves them out.
+ * the ledger: checks of what is durable find them there. A start does not see them.
  */
 #include "sim/disk/internal.h"
 
 #include <inttypes.h>
 
-/* What the store requires of its caller, and would assert. */
+/* This checks what the store requires of its caller, and would assert. */
 bool snapshot_switch_sound(struct sim_node *node, const struct sim_disk_op *op)
 {
     const struct sim_disk *disk = &node->disk;

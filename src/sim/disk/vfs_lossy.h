@@ -31,7 +31,7 @@ enum vfs_lossy_fault {
     VFS_LOSSY_FULL,
     /* An I/O error, once. A failed sync loses what it should have synced; the next one succeeds. */
     VFS_LOSSY_ERROR,
-    /* The same for a read; counts reads. */
+    /* An I/O error in a read, once. Only reads count towards `nth`. */
     VFS_LOSSY_READ_ERROR,
 };
 
@@ -54,7 +54,7 @@ void vfs_lossy_power_cut(struct vfs_lossy *disk, enum vfs_lossy_loss loss);
 /* The process dies, but not the machine: open files are dead, nothing is lost, not even after VFS_LOSSY_CRASH. */
 void vfs_lossy_kill(struct vfs_lossy *disk);
 
-/* Files by their full names, for specs that damage and compare them, with the contents that a process would read. */
+/* These name files in full, and see the contents that a process would read. */
 const char *vfs_lossy_file_name(const struct vfs_lossy *disk, size_t number); /* from 0; null after the last */
 bool vfs_lossy_file_read(const struct vfs_lossy *disk, const char *name, struct slice *content); /* borrowed */
 /* Replaces a file's content, durably; creates the file if it is missing. */
@@ -66,7 +66,7 @@ bool vfs_lossy_damage(struct vfs_lossy *disk, const char *name, uint64_t at, str
 
 /* SQLite's own random numbers (salts, nonces) come from one stream for the whole process, seeded by the default VFS.
  * Called before a call of the store, this seeds them from this disk, so that what is written depends on nothing else.
- * Null: from the system again. */
+ * With null they come from the system again. */
 void vfs_lossy_seed_sqlite(struct vfs_lossy *disk);
 
 #endif

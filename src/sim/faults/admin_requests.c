@@ -1,7 +1,7 @@
 /*
- * Orders: requests of operators about the cluster itself (operators.c), and whether the replies are true. As any
- * request they are answered at most once, and in time. If an order is reported as done, the configuration at the
- * reported index is committed and shows it.
+ * The requests of operators about the cluster itself, and whether the replies are true. Like any request, they are
+ * answered at most once, and in time. If a change is reported as done, the configuration at the reported index is
+ * committed and shows it.
  */
 #include "sim/internal.h"
 
@@ -23,8 +23,8 @@ const char *action_name(enum sim_action action)
     return actions[action];
 }
 
-/* A node may carry out the order until its timeout, by a clock that may be slow, and once more if it was forwarded and
- * arrived late; either may be delayed. */
+/* A node may carry out the request until its timeout, by a clock that may be slow, and once more if it was forwarded
+ * and arrived late; either may be delayed. */
 void sim_admin_send(struct sim *sim, const struct sim_admin_request *given)
 {
     struct sim_operators *operators = &sim->operators;
@@ -63,7 +63,7 @@ static struct sim_admin_request *find(struct sim *sim, uint64_t request_id)
     return number > 0 && number <= sim->operators.count ? &sim->operators.requests[number - 1] : NULL;
 }
 
-/* [action, arguments], with the arguments' keys in order. */
+/* Writes [action, arguments], with the arguments' keys sorted. */
 static void write_body(const struct sim *sim, const struct sim_admin_request *admin, struct buffer *out)
 {
     const struct sim_node *subject = admin->subject == SIM_NOBODY ? NULL : &sim->nodes[admin->subject];
@@ -142,7 +142,7 @@ void sim_admin_node_died(struct sim_node *node)
     }
 }
 
-/* Codes that may answer sound orders, and orders for the impossible. */
+/* Operators also ask for the impossible, so some refusals are expected. */
 static void judge_error(struct sim_node *node, const struct sim_admin_request *admin, const struct reply *reply)
 {
     if (judge_is_passing(reply->code)) return;
@@ -160,21 +160,21 @@ static void judge_error(struct sim_node *node, const struct sim_admin_request *a
     }
 }
 
-/* The node's own disk has that snapshot, or a newer one. */
+/* The node's disk must have the reported snapshot, or a newer one. */
 static void judge_snapshot(struct sim_node *node, const struct reply *reply)
 {
     uint64_t index = 0, size = 0;
     bool reported = mp_get_u64(reply->body, "index", &index) && mp_get_u64(reply->body, "size", &size);
     if (snapshot_is_diverged(node->sim, node->disk.snapshots.meta.state_hash))
-        return; /* the ledger has only right ones */
+        return; /* the ledger does not keep those */
     const struct sim_taken *taken = reported ? ledger_taken(&node->sim->ledger, index) : NULL;
     if (taken && taken->bytes.size == size && node->disk.snapshots.meta.index >= index) return;
     violate(node->sim, node, "admin_reply_true",
-            "a snapshot is said to be taken at %" PRIu64 ", of %" PRIu64 " bytes; its disk has one at %" PRIu64, index,
-            size, node->disk.snapshots.meta.index);
+            "a snapshot is reported to be taken at %" PRIu64 ", of %" PRIu64 " bytes; its disk has one at %" PRIu64,
+            index, size, node->disk.snapshots.meta.index);
 }
 
-/* For a learner that is to be promoted, "done" means that it is marked so. */
+/* For a learner that is to be promoted, "done" means that it has the label that says so. */
 static bool done(const struct sim *sim, const struct sim_admin_request *admin,
                  const struct raft_configuration *configuration)
 {
@@ -205,7 +205,7 @@ static void judge_transfer(struct sim_node *node, const struct reply *reply)
         uint32_t leader = sim->ledger.leaderships[t].leader;
         if (leader != SIM_NOBODY && slice_equal(text, slice_text(sim->nodes[leader].id.text))) return;
     }
-    violate(node->sim, node, "admin_reply_true", "leadership is said to be transferred to a node that never led");
+    violate(node->sim, node, "admin_reply_true", "leadership is reported to be transferred to a node that never led");
 }
 
 static void judge_change(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
@@ -220,8 +220,8 @@ static void judge_change(struct sim_node *node, struct sim_admin_request *admin,
         if (it->committed) break;
     }
     if (admin->reported > 0) return;
-    violate(node->sim, node, "admin_reply_true", "%s is said to be done at %" PRIu64 "; no configuration there says so",
-            actions[admin->action], index);
+    violate(node->sim, node, "admin_reply_true",
+            "%s is reported to be done at %" PRIu64 "; no configuration there says so", actions[admin->action], index);
 }
 
 static void judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
@@ -249,7 +249,7 @@ void sim_admin_reply(struct sim_node *node, uint64_t request_id, const struct re
     if (!admin || admin->outcome != OUTCOME_PENDING || admin->node != node->number || admin->boot_id != node->boot_id ||
         !admin->submitted || request_id == sim->clients.submitting) {
         violate(sim, node, "answered_once",
-                "an answer to an operator's request: not asked here, not waiting, or from within");
+                "an answer to an operator's request that is not awaited here, or comes during its submission");
         return;
     }
     admin->code = reply->code;
@@ -268,7 +268,7 @@ void sim_admin_check_end(struct sim *sim)
         const struct sim_admin_request *admin = &sim->operators.requests[i];
         if (admin->action == ACTION_CONFIG) settings_judge_end(sim, admin);
         if (admin->reported == 0 || sim->ledger.configurations[admin->reported - 1].committed) continue;
-        violate(sim, NULL, "admin_reply_true", "%s was said to be done at %" PRIu64 ", and never was",
+        violate(sim, NULL, "admin_reply_true", "%s was reported to be done at %" PRIu64 ", and never was",
                 actions[admin->action], sim->ledger.configurations[admin->reported - 1].index);
     }
     deploys_judge_end(sim);

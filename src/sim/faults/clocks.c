@@ -45,7 +45,8 @@ void clocks_set(struct sim_node *node, int64_t ahead_ms)
     if (ahead_ms > *farthest_ms) *farthest_ms = ahead_ms;
 }
 
-/* By a majority of the voters. Where servers join and leave, a single server may be that. */
+/* Returns the latest time that a majority of the wall clocks has shown. Where servers join and leave, a single server
+ * may be a majority. */
 static uint64_t max_shown_ms(const struct sim *sim)
 {
     const int64_t *farthest_ms = sim->clocks.farthest_ms;

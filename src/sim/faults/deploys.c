@@ -1,13 +1,12 @@
 /*
- * Other versions of the app, deployed during the run: by an operator of the own workload (spec/native/sim), or with
- * options.next an app's next version, once, at a drawn moment, repeated until it runs. If the cluster refuses that
- * one, it is a violation.
+ * Other versions of the app, deployed during the run: by the extension's operators, or with options.next as an app's
+ * next version. That one is deployed at a drawn moment, and again until it runs; a refusal is a violation.
  *
  * Which version must run is computed a second time here, along the one history of applied entries: INIT's bundle; a
  * DEPLOY's bundle, unless that version already runs, another one was to be replaced, or its code fails; a backup's
- * version. Every machine gets exactly that version, with the same result on every node, and runs it from that index
- * on. A snapshot brings the version of its index, with the time stamps it was loaded by. A deploy that an operator is
- * told has succeeded happened once, after it was asked for; one that was refused did not happen.
+ * version. Every machine gets exactly that version, with the same result on every node, and runs it from that index on.
+ * A snapshot brings the version of its index, with the time stamps it was loaded by. A deploy that an operator is told
+ * has succeeded happened once, after it was asked for; one that was refused did not happen.
  */
 #include "sim/internal.h"
 
@@ -69,7 +68,7 @@ bool deploys_wanting(const struct sim *sim)
     return sim->deploys.pending && !sim->deploys.done;
 }
 
-/* The hash of the version that runs after that index; 0: none. */
+/* Returns the hash of the version that runs after that index; 0: none. */
 static uint64_t hash_after(const struct sim *sim, raft_index index)
 {
     const struct sim_switch *now = deploys_after(sim, index);
@@ -217,7 +216,7 @@ void deploys_add_switch(struct sim *sim, const struct sim_switch *made)
     deploys->switches[deploys->switch_count++] = *made;
 }
 
-/* All but the proposer's session. */
+/* Compares everything but the proposer's session. */
 static bool same_stamps(const struct machine_entry *a, const struct machine_entry *b)
 {
     return a->index == b->index && a->term == b->term && a->time_ms == b->time_ms && a->seed == b->seed;
@@ -260,7 +259,6 @@ void check_deployed(struct sim_node *node, const struct machine_entry *entry, ui
     clients_check_state(node, entry->index);
 }
 
-/* What ran after that index, with the stamps it was loaded by. */
 bool check_backup(const struct sim *sim, raft_index index, unsigned version, const struct machine_entry *stamps)
 {
     const struct sim_switch *then = deploys_after(sim, index);
@@ -313,7 +311,7 @@ void check_running(const struct sim_node *node, raft_index applied)
             applied, node->machine.code, node->app, version);
 }
 
-/* ---- what is said ---- */
+/* ---- replies ---- */
 
 /* The hash is given as 16 hexadecimal digits. */
 static bool has_hash(const struct reply *reply, uint64_t hash)
@@ -324,8 +322,8 @@ static bool has_hash(const struct reply *reply, uint64_t hash)
     return mp_get_string(reply->body, "hash", &text) && slice_equal(text, slice_text(wanted));
 }
 
-/* A reply with versions: this order deployed it, once, after it was asked for, in place of the version to be replaced.
- * Without: that version already ran. */
+/* If the reply has version numbers, this request deployed the version: once, after it was sent, and over the version
+ * that it was to replace. Otherwise that version already ran. */
 static void judge_done(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
 {
     struct sim *sim = node->sim;
@@ -337,7 +335,7 @@ static void judge_done(struct sim_node *node, struct sim_admin_request *admin, c
     struct sim_switch *made = deploys_switch_at(sim, index);
     reported = reported && has_hash(reply, versions_at(sim, admin->deploy.version)->hash);
     if (!reported || !now || now->index != index || now->version != admin->deploy.version) {
-        violate(sim, node, "admin_reply_true", "version %u is said to run from %" PRIu64 " on, and does not",
+        violate(sim, node, "admin_reply_true", "version %u is reported to run from %" PRIu64 " on, and does not",
                 admin->deploy.version, index);
         return;
     }
@@ -346,21 +344,22 @@ static void judge_done(struct sim_node *node, struct sim_admin_request *admin, c
     bool follows = what->any || what->replaces == hash_after(sim, index - 1);
     if (!follows) {
         violate(sim, node, "admin_reply_true",
-                "version %u is said to run from %" PRIu64 " on in the place of another than it was to follow",
-                what->version, index);
+                "version %u is reported to run from %" PRIu64 " on, but replaces the wrong version", what->version,
+                index);
     }
     const struct sim_switch *before = deploys_after(sim, index - 1);
     bool again = before && before->version == what->version;
     if (!made || made->reported || again || made->backup != 0 || index <= admin->floor) {
         violate(sim, node, "deploy_once",
-                "version %u is said to be deployed at %" PRIu64 ", which was told before, older than the order, or ran",
+                "version %u is reported to be deployed at %" PRIu64
+                ", which was reported before, is too early, or changed nothing",
                 what->version, index);
         return;
     }
     made->reported = true;
 }
 
-/* The same deploy stands before INIT, or (`skipped`) an operator had it skipped. */
+/* Is there an entry with this deploy before INIT, or with `skipped` one that an operator had skipped? */
 static bool may_be_refused(struct sim *sim, const struct sim_deploy *what, bool skipped)
 {
     for (size_t i = 0; i < sim->deploys.seen_count; i++) {
@@ -402,7 +401,7 @@ void deploys_judge_end(struct sim *sim)
         const struct sim_deploy_seen *seen = seen_at(sim, made->index, made->term);
         if (!seen || made->code != ERROR_OK) continue;
         if (made->reported && ledger_record(&sim->ledger, made->index)->committed_term != made->term) {
-            violate(sim, NULL, "admin_reply_true", "version %u was said to run from %" PRIu64 " on, and never did",
+            violate(sim, NULL, "admin_reply_true", "version %u was reported to run from %" PRIu64 " on, and never did",
                     made->version, made->index);
         }
         size_t done = 0, asked = 0;
@@ -418,7 +417,7 @@ void deploys_judge_end(struct sim *sim)
         }
         if (done <= asked) continue;
         violate(sim, NULL, "deploy_once",
-                "version %u was deployed %zu times; %zu orders may have done that, the others were told that it was "
+                "version %u was deployed %zu times; %zu requests may have done that, the others were told that it was "
                 "refused",
                 made->version, done, asked);
     }

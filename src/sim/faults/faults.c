@@ -1,7 +1,7 @@
 /*
  * The faults of the safety phase. One strikes, then after a drawn time the next, until the phase is over. Most effects
- * end by themselves after a while (nodes restart, partitions heal, disks have room again); the last two phases end all
- * of them.
+ * end by themselves after a while (nodes restart, partitions heal, disks have space again); the following phases end
+ * all of them.
  */
 #include "sim/internal.h"
 
@@ -15,7 +15,6 @@
 #define BLACKOUT    (1ULL << 32) /* a FAULT event with this number plus an index waits for a later commit */
 #define CLOCK_HEALS (1ULL << 32) /* a HEAL event with a number from here on restores a node's clock rate */
 
-/* The node is killed if stopping takes too long. */
 void faults_stop(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -45,7 +44,7 @@ static bool is_started(const struct sim_node *node)
     return !node->idle;
 }
 
-/* Any node that was started. */
+/* Draws any node that was started. */
 static struct sim_node *any_node(struct sim *sim)
 {
     struct sim_node *node = node_draw(sim, STREAM_FAULTS, is_started);
@@ -59,7 +58,7 @@ void strike_crash(struct sim *sim)
     node_crash(node);
 }
 
-/* Crashes the node between two of its next `most` effects. */
+/* Crashes the node between two of its next `max` effects. */
 static void crash_within(struct sim_node *node, uint64_t max)
 {
     uint64_t calls = 1 + draw(node->sim, STREAM_FAULTS, max);
@@ -104,7 +103,7 @@ void strike_stop(struct sim *sim)
     faults_stop(node);
 }
 
-/* A duration, up to so many election timeouts. */
+/* Draws a duration of up to so many election timeouts. */
 static uint64_t elections(struct sim *sim, uint64_t max)
 {
     return 1 + draw(sim, STREAM_FAULTS, sim->plan.election_us * max);
@@ -161,8 +160,8 @@ void strike_no_memory(struct sim *sim)
     fsm_fail_allocation(node->machine.fsm, allocations);
 }
 
-/* Blank nodes that are all started with the same --peers found another cluster, by design. After all first members
- * have lost their data, an operator must use --join instead. */
+/* Uninitialized nodes that are all started with the same --peers found another cluster, by design. After all first
+ * members have lost their data, an operator must use --join instead. */
 static bool founder_remains(const struct sim *sim)
 {
     for (unsigned n = 0; n < sim->plan.founders; n++) {
@@ -172,7 +171,7 @@ static bool founder_remains(const struct sim *sim)
     return false;
 }
 
-/* Only while the remaining nodes suffice: otherwise nothing is promised. */
+/* A disk may be lost only while the remaining nodes suffice, because otherwise Raft promises nothing. */
 static bool may_lose(struct sim *sim, const struct sim_node *node)
 {
     return !node->disk.rotten && operators_may_lose_disk(sim, node);
@@ -243,7 +242,7 @@ void strike_one_way(struct sim *sim)
     }
 }
 
-/* Two groups, and one node that sees both. */
+/* The nodes are split into two groups, and one node sees both. */
 void strike_bridge(struct sim *sim)
 {
     COVER(sim, bridges);
@@ -289,7 +288,6 @@ void faults_deafen(struct sim_node *node)
     }
 }
 
-/* Cuts two nodes off from each other, in addition to present cuts. */
 void faults_part(struct sim *sim, unsigned a, unsigned b)
 {
     if (a == b) return;
@@ -376,7 +374,7 @@ void strike_disk_error(struct sim *sim)
     if (node->host) node->disk.fail_next = true;
 }
 
-/* As with a wipe: a node with a rotten disk counts as lost until the damage turns out to be harmless. */
+/* A node with a rotten disk counts as lost, like a wiped one, until the damage turns out to be harmless. */
 void strike_bit_rot(struct sim *sim)
 {
     struct sim_node *node = any_node(sim);
@@ -452,7 +450,8 @@ static void schedule(struct sim *sim)
     world_push(&sim->world, delay, EVENT_FAULT, 0);
 }
 
-/* The last event comes just before the phase ends, and settles which disks are lost. */
+/* The last event comes just before the phase ends. It settles which disks are lost, because the next phase must choose
+ * a majority. */
 void faults_begin(struct sim *sim)
 {
     world_push(&sim->world, sim->plan.safety_us, EVENT_FAULT, 0)->number = SETTLE;
@@ -511,7 +510,7 @@ void faults_on_fault(struct sim *sim, struct sim_event *event)
     schedule(sim);
 }
 
-/* Ends only the partition of that number, not a later one; likewise a clock's rate. */
+/* A HEAL event ends only its own partition or change of a clock's rate, not a later one. */
 void faults_on_heal(struct sim *sim, struct sim_event *event)
 {
     if (event->number >= CLOCK_HEALS) {

@@ -1,19 +1,19 @@
 /*
- * Operators: what people do to a running cluster, as strikes beside the faults. They start spares with --join, remove,
- * demote and promote servers, replace several voters at once, transfer leadership, and set priorities. A server that
- * lost its disk joins again as a new one.
+ * Operators: what people do to a running cluster, drawn like faults. They start spares with --join, remove, demote and
+ * promote servers, replace several voters at once, transfer leadership, and set priorities. A server that lost its disk
+ * joins again as a new one.
  *
- * An order is given only if a majority of the voters has its disks afterwards, whatever happens to this order and to
- * those before it (electorate.c). Otherwise operators are careless: they ask any node that is up, ask for the
+ * A request is sent only if a majority of the voters has its disks afterwards, whatever happens to this request and to
+ * those before it (checks/electorate.c). Otherwise operators are careless: they ask any node that is up, ask for the
  * impossible, repeat themselves, do not wait for answers, and do all that during other faults.
  */
 #include "sim/internal.h"
 
-#define REQUESTS_AT_ONCE 3 /* that may still be carried out */
+#define REQUESTS_AT_ONCE 3 /* membership requests that may still be carried out */
 
 /* ---- starting ---- */
 
-/* One or two addresses of nodes that are up; in the last phases, of members. */
+/* Chooses one or two addresses of nodes that are up. In the last phases these are members. */
 unsigned operators_join_addresses(struct sim_node *node, const char **join)
 {
     struct sim *sim = node->sim;
@@ -52,7 +52,7 @@ static bool too_many(const struct sim *sim)
     return open >= REQUESTS_AT_ONCE;
 }
 
-/* Gives an order to any node that is up, if it cannot do harm. Some orders expect the cluster's configuration to be
+/* Sends a request to any node that is up, if it cannot do harm. Some requests expect the cluster's configuration to be
  * unchanged. */
 static void send_if_safe(struct sim *sim, struct sim_admin_request admin)
 {
@@ -95,7 +95,7 @@ static bool is_wiped(const struct sim_node *node)
     return node->wiped;
 }
 
-/* A wiped node is started again with --join. The cluster admits it once its former incarnation is removed. */
+/* A wiped node is started again with --join. The cluster admits it once its previous incarnation is removed. */
 void strike_rejoin(struct sim *sim)
 {
     struct sim_node *node = node_draw(sim, STREAM_FAULTS, is_wiped);
@@ -106,7 +106,7 @@ void strike_rejoin(struct sim *sim)
     node->spare = true;
     if (node->host) {
         node_crash(node);
-    } else if (node->abandoned) { /* an empty folder in place of the damaged one */
+    } else if (node->abandoned) { /* an empty folder replaces the damaged one */
         node->abandoned = false;
         incarnation_begin(node, random_next(&sim->world.random[STREAM_FAULTS]) | 1);
         node_start_after(node, 0);
@@ -114,7 +114,6 @@ void strike_rejoin(struct sim *sim)
     if (too) send_if_safe(sim, (struct sim_admin_request){.action = ACTION_REMOVE, .subject = node->number});
 }
 
-/* The node has learnt that it was removed, and has stopped. */
 void operators_retire(struct sim_node *node)
 {
     COVER(node->sim, retirements);
@@ -123,7 +122,7 @@ void operators_retire(struct sim_node *node)
     node->spare = node->idle = true;
 }
 
-/* May the node lose its disk? Only after the first members have joined, and if the others suffice. */
+/* A node may lose its disk only after the first members have joined, and if the others suffice. */
 bool operators_may_lose_disk(struct sim *sim, const struct sim_node *node)
 {
     struct sim_electorates electorates;
@@ -136,7 +135,7 @@ bool operators_may_lose_disk(struct sim *sim, const struct sim_node *node)
     return electorates_have(&electorates, ~(1u << node->number));
 }
 
-/* ---- orders ---- */
+/* ---- membership changes ---- */
 
 static unsigned leader_or(struct sim *sim, unsigned otherwise)
 {
@@ -144,7 +143,7 @@ static unsigned leader_or(struct sim *sim, unsigned otherwise)
     return leader && chance(sim, STREAM_FAULTS, 250) ? leader->number : otherwise;
 }
 
-/* A server of the newest committed configuration, mostly a voter if `voter`. Sometimes any node. */
+/* Draws a server of the newest committed configuration, with `voter` a voter. Sometimes it draws any node. */
 static unsigned a_server(struct sim *sim, bool voter)
 {
     const struct sim_configuration *now = configuration_now(sim);
@@ -164,8 +163,8 @@ void strike_remove(struct sim *sim)
     send_if_safe(sim, (struct sim_admin_request){.action = ACTION_REMOVE, .subject = subject});
 }
 
-/* Only nodes with data are promoted by force. A blank node cannot vote, and to join it needs a leader, which may need
- * its vote. */
+/* Only nodes with data are promoted by force. An uninitialized node cannot vote, and to join it needs a leader, which
+ * may need its vote. */
 static bool has_data(struct sim *sim, uint32_t nodes)
 {
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
@@ -174,7 +173,7 @@ static bool has_data(struct sim *sim, uint32_t nodes)
     return true;
 }
 
-/* Mostly a learner. */
+/* The subject is mostly a learner. */
 void strike_promote(struct sim *sim)
 {
     const struct sim_configuration *now = configuration_now(sim);
@@ -231,7 +230,6 @@ void strike_priority(struct sim *sim)
     send_if_safe(sim, (struct sim_admin_request){.action = ACTION_PRIORITY, .subject = subject, .priority = priority});
 }
 
-/* Of any node. */
 void strike_snapshot(struct sim *sim)
 {
     send_if_safe(sim, (struct sim_admin_request){.action = ACTION_SNAPSHOT, .subject = SIM_NOBODY});
@@ -261,11 +259,9 @@ void operators_see_campaign(struct sim_node *candidate)
 
 /* ---- against leases ---- */
 
-/*
- * A lease rests on the promise that voters make when they hear the leader. This strike prepares a node to ask for
- * votes just after the others were restarted and the leader was cut off. Its log must be up to date for that, so
- * clients send no commands meanwhile.
- */
+/* A lease rests on the promise that voters make when they hear the leader. This fault prepares a node to ask for votes
+ * just after the others were restarted and the leader was cut off. Its log must be up to date for that, so clients send
+ * no commands meanwhile. */
 void strike_forget(struct sim *sim)
 {
     const struct sim_node *leader = node_leading(sim);

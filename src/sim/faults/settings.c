@@ -1,6 +1,6 @@
 /*
  * Settings that change during the run. In a quarter of the seeds operators change settings now and then, those of the
- * cluster or of one node, through any node that is up, by one order or two at the same moment.
+ * cluster or of one node, through any node that is up, by one request or two at the same moment.
  *
  * The settings in force are computed a second time here, along the one history of applied entries: a SETTINGS entry
  * changes them, unless block_bytes_max would exceed command_memory_max or keys would expire sooner. Every host and
@@ -15,7 +15,7 @@
 #include <assert.h>
 #include <inttypes.h>
 
-#define TWICE 500 /* permille: two orders at once, perhaps to two nodes */
+#define TWICE 500 /* permille: two requests at once, perhaps to two nodes */
 
 /* The values that a setting may get: one of these, or so many halves of the plan's value. */
 static const struct option {
@@ -50,7 +50,7 @@ static const struct option {
 
 /* ---- who changes them ---- */
 
-/* Nodes may have different settings, as during a rolling restart. Each lifetime draws those that promises to a leader
+/* Nodes may have different settings, as during a rolling restart. Each process draws those that promises to a leader
  * depend on. No election timeout is shorter than the plan's, on which heartbeats and faults are based. */
 struct settings settings_draw_for_boot(struct sim *sim)
 {
@@ -68,7 +68,7 @@ void settings_schedule(struct sim *sim)
     world_push(&sim->world, draw(sim, STREAM_SETTINGS, sim->plan.settings_us), EVENT_SETTINGS, 0);
 }
 
-/* Mostly of one scope: an order that mixes scopes is refused. */
+/* The settings of a request are mostly of one scope. A request that mixes scopes is refused. */
 static void send_change(struct sim *sim)
 {
     struct sim_admin_request admin = {.action = ACTION_CONFIG};
@@ -99,7 +99,7 @@ void settings_on_event(struct sim *sim, struct sim_event *event)
     settings_schedule(sim);
 }
 
-/* {name: value}; a client's keys need not be sorted. */
+/* Writes {name: value}. A client's keys need not be sorted. */
 void settings_write_request(const struct sim_new_settings *change, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
@@ -164,7 +164,7 @@ const struct settings *settings_in_force_after(const struct sim *sim, raft_index
 
 /* ---- what must hold ---- */
 
-/* Compares the replicated settings that `who` goes by with those in force after `index`. */
+/* Compares the replicated settings that `who` uses with those in force after `index`. */
 static void check_in_force(const struct sim_node *node, const struct settings *own, raft_index index,
                            const char *invariant, const char *who)
 {
@@ -212,7 +212,7 @@ void settings_judge(struct sim_node *node, struct sim_admin_request *admin, cons
         sound = sound && mp_get_u64(reply->body, "index", &admin->taken_index);
     }
     if (sound) return;
-    violate(node->sim, node, "admin_reply_true", "%s is said to be %" PRIu64 ", and is not", change->rows[0]->name,
+    violate(node->sim, node, "admin_reply_true", "%s is reported to be %" PRIu64 ", and is not", change->rows[0]->name,
             change->values[0]);
 }
 
@@ -225,6 +225,6 @@ void settings_judge_end(struct sim *sim, const struct sim_admin_request *admin)
     bool same = seen != NULL && seen->change.count == admin->change.count &&
                 has(&seen->change.values, &admin->change) && has(settings_in_force_after(sim, index), &admin->change);
     if (same) return;
-    violate(sim, NULL, "admin_reply_true", "%s is said to be %" PRIu64 " from index %" PRIu64 " on, and is not",
+    violate(sim, NULL, "admin_reply_true", "%s is reported to be %" PRIu64 " from index %" PRIu64 " on, and is not",
             admin->change.rows[0]->name, admin->change.values[0], index);
 }

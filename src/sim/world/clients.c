@@ -1,12 +1,12 @@
 /*
  * The clients. Each has one request at a time under way at some node. Requests come from the workload, an app's or the
- * simulator's own (own.h); replies are judged at once (judge.c).
+ * extension's. Replies are checked at once (checks/replies.c).
  *
  * A request travels in an envelope with the operation's number, which the watched machine removes. So every applied
  * command and every query belongs to one known operation, whatever the app, even where bodies are equal.
  *
  * Some clients have several requests under way and retry. Then an operation is several attempts, each a request with
- * its own ticket; what is known of the operation is kept with the first one.
+ * its own request id; what is known of the operation is kept with the first one.
  */
 #include "sim/internal.h"
 
@@ -33,14 +33,12 @@ void clients_begin(struct sim *sim)
     }
 }
 
-/* After a quiet phase, in which no client has a request under way. */
 void clients_resume(struct sim *sim)
 {
     sim->clients.quiet = false;
     for (unsigned client = 0; client < sim->plan.clients; client++) clients_schedule(sim, client, 0);
 }
 
-/* Half of the clients ask this node next. */
 void clients_prefer(struct sim *sim, unsigned node)
 {
     for (unsigned client = 0; client < sim->plan.clients; client++) {
@@ -48,13 +46,13 @@ void clients_prefer(struct sim *sim, unsigned node)
     }
 }
 
-/* The first attempt, which keeps what is known of the operation. */
+/* Returns the first attempt, which keeps what is known of the operation. */
 static struct sim_op *root_of(struct sim *sim, const struct sim_op *op)
 {
     return &sim->clients.ops[op->first - 1];
 }
 
-/* The body without its envelope. */
+/* Returns the body without its envelope. */
 static struct slice bare_body(const struct sim_op *op)
 {
     size_t envelope = op->kind == REQUEST_SESSION ? 0 : SIM_ENVELOPE;
@@ -186,8 +184,8 @@ static bool serves(const struct sim_node *node)
     return (sim->healthy >> node->number & 1) && member && (node->disk.configuration || !node->spare);
 }
 
-/* Any node that was started. While a healed majority must make progress, only its nodes that are members: others may
- * be unable to answer. */
+/* Chooses any node that was started. While a healed majority must make progress, only its members are chosen, because
+ * other nodes may be unable to answer. */
 static void choose_node(struct sim *sim, unsigned client)
 {
     unsigned node = (unsigned)draw(sim, STREAM_CLIENTS, sim->plan.nodes);
@@ -247,7 +245,6 @@ static void leave_out(struct sim *sim, uint64_t number)
     clients_schedule(sim, op->client, 0);
 }
 
-/* Unless the request is left out of the run. */
 void clients_dispatch(struct sim *sim, uint64_t number)
 {
     const struct sim_trim *trim = &sim->options.trim;
@@ -261,7 +258,7 @@ void clients_dispatch(struct sim *sim, uint64_t number)
 static const char *kind_text(const struct sim_op *op)
 {
     return op->kind == REQUEST_QUERY     ? "query"
-           : op->kind == REQUEST_SESSION ? "a session"
+           : op->kind == REQUEST_SESSION ? "session request"
            : op->kind == REQUEST_KEYED   ? "command under a key"
                                          : "command";
 }
@@ -338,7 +335,7 @@ void clients_check_overdue(struct sim *sim, const struct sim_event *event, uint6
                 event->number % SIM_ADMIN_IDS, what);
 }
 
-/* ---- what becomes of it ---- */
+/* ---- outcomes ---- */
 
 void clients_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply)
 {
@@ -355,8 +352,8 @@ void clients_reply(struct sim_node *node, uint64_t request_id, const struct repl
     RECORD(node->sim, node, reply, .number = request_id, .text = error_name(reply->code), .body = reply->body);
     if (!op || op->outcome != OUTCOME_PENDING || op->node != node->number || op->boot_id != node->boot_id ||
         !op->submitted || request_id == sim->clients.submitting) {
-        violate(sim, node, "answered_once", "an answer to %" PRIu64 ": not asked here, not waiting, or from within",
-                request_id);
+        violate(sim, node, "answered_once",
+                "an answer to %" PRIu64 " that is not awaited here, or comes during its submission", request_id);
         return;
     }
     raft_index shown = 0;
@@ -425,7 +422,7 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
         clients_check_state(node, index);
 }
 
-#define SLACK_MS 10 /* by which a query may be behind the time */
+#define SLACK_MS 10 /* the time that a query sees may lag by this much */
 
 void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash)
 {
@@ -441,7 +438,7 @@ void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash
         (struct sim_query_run){machine->applied, reply_hash, machine->clock_ms, behind};
 }
 
-/* Every acknowledged command is in the state. */
+/* Every acknowledged command must be in the state, and the final state must keep the app's invariants. */
 void clients_check_end(struct sim *sim)
 {
     for (size_t i = 0; i < sim->clients.count; i++) {

@@ -1,9 +1,9 @@
 /*
  * The network: packets between hosts, and the connections they need.
  *
- * A connection joins two lifetimes after a hello in each direction; if a hello is refused there is none. Raft's
- * messages are treated worse than TCP would: they may be lost, duplicated, reordered, and outlive the process that
- * sent them or the one they were sent to, as long as the receiver has accepted a hello of the sender's incarnation.
+ * A connection joins two processes after a hello in each direction; if a hello is refused there is none. Raft's
+ * messages are treated worse than TCP would: they may be lost, duplicated, reordered, and outlive the process that sent
+ * them or the one they were sent to, as long as the receiver has accepted a hello of the sender's incarnation.
  * Forwarded requests, their replies and state notes are treated as by TCP: delivered at most once, and only to the
  * process at the other end.
  *
@@ -35,7 +35,7 @@ struct sim_packet {
     uint64_t incarnation; /* of the sender */
     bool trickles;        /* delayed on the way to a stranded node: partitions no longer stop it */
     uint64_t request_id;
-    uint64_t number; /* in the record */
+    uint64_t number; /* links the moments of this packet */
     struct request request;
     struct reply reply;
     struct buffer body;
@@ -117,7 +117,7 @@ static void dispatch(struct sim *sim, struct sim_packet *packet)
     }
     if (!calm && packet->kind == PACKET_MESSAGE && chance(sim, STREAM_NETWORK, sim->plan.duplicate)) {
         COVER(sim, duplicated);
-        RECORD(sim, &sim->nodes[packet->from], double, .peer = packet->to, .number = packet->number);
+        RECORD(sim, &sim->nodes[packet->from], duplicate, .peer = packet->to, .number = packet->number);
         packet->references++;
         push_packet(sim, packet, calm);
     }
@@ -221,7 +221,7 @@ void network_send_clock_request(void *context, const struct raft_id *to)
     if (packet) dispatch(node->sim, packet);
 }
 
-/* The nodes that are at the wanted addresses now. */
+/* Finds the nodes that are now at the addresses that the host wants. */
 static void find_wanted(struct sim_node *node)
 {
     for (unsigned n = 0; n < node->sim->plan.nodes; n++) {
@@ -238,7 +238,7 @@ static void hello_later(struct sim_node *node, unsigned to)
     world_push_to(node, delay, EVENT_HELLO, to);
 }
 
-/* A blank host knows only addresses; ids come with the hellos. When this is called again, the host's hello has
+/* An uninitialized host knows only addresses; ids come with the hellos. When this is called again, the host's hello has
  * changed, and is repeated on open connections. */
 void network_peers(void *context, const struct host_peer *peers, size_t count)
 {
@@ -292,7 +292,7 @@ void network_on_deliver(struct sim *sim, struct sim_event *event)
         return;
     }
     if (!receivable(sim, packet)) {
-        lose(sim, packet, "not taken in");
+        lose(sim, packet, "not accepted");
         return;
     }
     trace_packet(sim, packet, false);
@@ -320,13 +320,14 @@ static void notify_lost(struct sim_node *node, unsigned other)
     node->loss_pending[other] = false;
     trace_event(sim, TRACE_PEER_LOST, node->number, other, 0);
     TRACE(sim, node, "loses the connection to %s", sim->nodes[other].id.text);
-    RECORD(sim, node, parted, .peer = other);
+    RECORD(sim, node, hangup, .peer = other);
     node_enter(node);
     host_peer_lost(node->host, &sim->nodes[other].id);
     node_leave(node);
 }
 
-/* Nodes that hurry seldom compete for votes. So in a third of the seeds only the election timeouts decide. */
+/* Nodes that learn of refused connections seldom compete for votes. So in a third of the seeds they do not, and only
+ * the election timeouts decide. */
 static bool hides_refusals(const struct sim *sim)
 {
     return !sim->options.manual && sim->plan.weight[FAULT_refuse] == 0 && sim->options.seed % 2 == 1;
@@ -339,7 +340,7 @@ static void notify_gone(struct sim_node *node, const struct sim_node *peer)
     if (!node_up(node) || !host_raft(node->host)) return;
     struct raft_status status = node_status(node);
     const struct settings *settings = host_settings(node->host);
-    if (!raft_id_equal(&status.leader, &peer->id)) return; /* saves the turn: the host would ignore it */
+    if (!raft_id_equal(&status.leader, &peer->id)) return; /* the host would ignore it */
     if (node_up(peer))
         COVER(sim, leaders_thought_gone);
     else
@@ -359,7 +360,7 @@ static void notify_reached(struct sim_node *node, const struct sim_node *peer)
     node_leave(node);
 }
 
-/* true: accepted. */
+/* Returns whether the hello was accepted. */
 static bool say_hello(struct sim_node *from, struct sim_node *to)
 {
     struct sim *sim = from->sim;
@@ -428,7 +429,8 @@ static void dial(struct sim_node *node, unsigned to, uint64_t delay_us)
     world_push_to(node, delay_us, EVENT_CONNECT, to);
 }
 
-/* In a seed, every third death is that of the machine, which then answers nothing. */
+/* The address of a dead process refuses connections. In every third crash the whole machine is down, and answers
+ * nothing. */
 static bool refuses(const struct sim *sim, const struct sim_node *peer, unsigned caller)
 {
     if (sim->world.now_us < sim->network.refused_until_us[peer->number][caller]) return true;
@@ -436,7 +438,7 @@ static bool refuses(const struct sim *sim, const struct sim_node *peer, unsigned
     return sim->options.manual || (sim->options.seed + peer->number + peer->boot_id) % 3 != 0;
 }
 
-/* One attempt; repeated later if the other node cannot be reached now. */
+/* Tries to connect once, and schedules another attempt if the other node cannot be reached now. */
 void network_on_connect(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];

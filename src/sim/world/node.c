@@ -1,5 +1,5 @@
 /*
- * One server: a real host between virtual ports. A lifetime begins at START with what is on the disk, and ends in a
+ * One server: a real host between virtual ports. A process begins at START with what is on the disk, and ends in a
  * crash, a stop or a fatal error; only the disk survives.
  *
  * A crash can happen between any two port calls. It is armed with a count; from that call on the ports do nothing, as
@@ -39,12 +39,12 @@ static void restart(struct sim_node *node)
     node_start_after(node, draw_between(sim, STREAM_NODES, RESTART_MIN_US, max));
 }
 
-/* The disk comes first, because the writes under way are in the host's memory. */
+/* The disk crashes first, because the writes under way are in the host's memory. */
 static void end_process(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     trace_event(sim, TRACE_CRASH, node->number, node->boot_id, node->stopped);
-    TRACE(sim, node, "%s", node->stopped ? "has stopped" : "is dead");
+    TRACE(sim, node, "%s", node->stopped ? "has stopped" : "has died");
     if (node->stopped)
         RECORD(sim, node, stopped, .number = node->boot_id);
     else
@@ -179,6 +179,7 @@ static void port_consistency(void *context, enum host_consistency consistency)
     if (node) node->disk.consistency = consistency;
 }
 
+/* The delay is one microsecond more than the clock's rate gives, so that rounding never makes the timer early. */
 static void set_timer(struct sim_node *node)
 {
     uint64_t now = node_clock_us(node), at_us = node->timer_at_us;
@@ -186,7 +187,6 @@ static void set_timer(struct sim_node *node)
     world_push_to(node, delay, EVENT_TIMER, ++node->timer_generation);
 }
 
-/* One microsecond more than the clock's rate gives, so that rounding never makes the timer early. */
 static void port_timer(void *context, uint64_t at_us)
 {
     struct sim_node *node = context;
@@ -223,8 +223,8 @@ static void port_loaded(void *context, struct slice bundle, struct slice config)
     if (node) node->app = versions_find(node->sim, bundle);
 }
 
-/* All writes are done, unless that takes longer than the stop timeout. A host that stops without being asked was
- * removed. */
+/* A host stops when all its writes are done, unless that takes longer than the stop timeout. A host that stops without
+ * being asked was removed from the cluster. */
 static void port_stopped(void *context)
 {
     struct sim_node *node = node_port(context);
@@ -242,7 +242,7 @@ static void port_stopped(void *context)
     node->stopped = true;
 }
 
-/* A host may give up after a failed write, or when it is refused while joining: its former incarnation is still a
+/* A host may give up after a failed write, or when it is refused while joining: its previous incarnation is still a
  * member, or a policy rejects it. Any other fatal error is a bug. */
 static void port_fatal(void *context, const struct error *error)
 {
@@ -254,7 +254,7 @@ static void port_fatal(void *context, const struct error *error)
     if (error->code == ERROR_CORRUPT) node->refused = true;
     bool exhausted = node->machine.fsm && fsm_exhausted(node->machine.fsm);
     if (exhausted) COVER(node->sim, fsm_exhausted);
-    bool damaged = error->code == ERROR_INTERNAL && node->machine.damaged; /* the only voter */
+    bool damaged = error->code == ERROR_INTERNAL && node->machine.damaged; /* the only voter cannot be repaired */
     bool turned_away =
         error->code == ERROR_WIPED && node->spare && node->previous_count > 0 && !node->disk.configuration;
     bool refused = error->code == ERROR_MEMBERSHIP_DENIED && node->spare && !node->disk.configuration &&
@@ -317,7 +317,7 @@ void node_on_start(struct sim *sim, struct sim_event *event)
     }
     COVER(sim, starts);
     trace_event(sim, TRACE_START, node->number, node->boot_id, node->disk.log.count);
-    TRACE(sim, node, "starts for the %u. time, term %" PRIu64 ", log %zu", node->boot_id, node->disk.hard_state.term,
+    TRACE(sim, node, "starts (boot %u), term %" PRIu64 ", log %zu", node->boot_id, node->disk.hard_state.term,
           node->disk.log.count);
     RECORD(node->sim, node, start, .number = node->boot_id,
            .values = {node->disk.hard_state.term, node->disk.log.count});
@@ -394,7 +394,7 @@ void node_on_turn(struct sim *sim, struct sim_event *event)
 void node_on_timer(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
-    if (event->number != node->timer_generation) return; /* another one was set since */
+    if (event->number != node->timer_generation) return; /* the timer was set again since */
     trace_event(sim, TRACE_TIMER, node->number, node_clock_us(node), 0);
     node->timer_at_us = 0;
     node_enter(node);
@@ -455,7 +455,7 @@ uint64_t node_clock_us(const struct sim_node *node)
 void node_clock_rate(struct sim_node *node, uint64_t rate_ppm)
 {
     node->rate_change++;
-    if (node->clock_rate_ppm == 0) return; /* it has never been up */
+    if (node->clock_rate_ppm == 0) return; /* the node has never been up */
     uint64_t now = node_clock_us(node);
     node->clock_base_us = now - node->clock_spent_us;
     node->clock_born_us = node->sim->world.now_us;

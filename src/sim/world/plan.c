@@ -1,7 +1,7 @@
 /*
  * What a seed draws before the run: cluster size, limits, latencies, and how often each fault strikes. This is swarm
- * testing: every seed leaves out most faults and exaggerates some, so that no fault hides another. Limits are small,
- * so that windows fill, tails overflow and queues refuse all the time.
+ * testing: every seed leaves out most faults and exaggerates some, so that no fault hides another. Limits are small, so
+ * that windows fill, log caches overflow and queues refuse all the time.
  */
 #include "sim/internal.h"
 
@@ -44,9 +44,9 @@ const char *sim_calm_name(unsigned calm)
     return calm < SIM_CALMS ? names[calm] : NULL;
 }
 
-/* ---- parts of the plan as in a calm world ---- */
+/* ---- parts of the plan that the shrinker may calm ---- */
 
-/* The timeouts stay, because they set the pace of the run. */
+/* Returns to the default limits. The timeouts stay, because they set the pace of the run. */
 static void calm_limits(struct sim_plan *plan)
 {
     struct settings shrunken = plan->settings;
@@ -117,8 +117,8 @@ static void draw_settings(struct sim *sim)
     settings->waiting_requests_max = ONE_OF(sim, 2, 100000, 100000);
 }
 
-/* From a snapshot every few entries to none at all. An app's state is larger than the C machine's, so it is sent in
- * larger chunks, or a transfer would outlast the run. */
+/* Snapshots range from one every few entries to none at all. An app's state is larger than that of the extension's
+ * machine, so it is sent in larger chunks, or a transfer would outlast the run. */
 static void draw_snapshots(struct sim *sim)
 {
     struct settings *settings = &sim->plan.settings;
@@ -224,7 +224,7 @@ static void draw_deploys(struct sim *sim)
         plan->deploys_us = pause_us;
 }
 
-/* A leader with such a disk transfers leadership (host/core/monitor.c). */
+/* One disk may be much slower than the others. A leader with such a disk transfers leadership. */
 static void draw_sluggish(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
@@ -236,7 +236,7 @@ static void draw_sluggish(struct sim *sim)
     plan->settings.slow_disk_ms = longer_us / 1000;
 }
 
-/* In half of these seeds only the clocks of a minority of the first members are wrong. */
+/* In half of the seeds that set wall clocks, only those of a minority of the first members are wrong. */
 static void draw_clocks(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
@@ -249,7 +249,7 @@ void plan_draw(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
     plan->founders = (unsigned)ONE_OF(sim, 3, 3, 3, 5, 5);
-    if (sim->options.nodes) plan->founders = sim->options.nodes; /* the rest is drawn as without it */
+    if (sim->options.nodes) plan->founders = sim->options.nodes; /* the rest of the plan is unchanged */
     assert(plan->founders <= SIM_NODES_MAX);
     unsigned spares = (unsigned)ONE_OF(sim, 1, 2, 3);
     bool operated = chance(sim, STREAM_PLAN, OPERATED) && !sim->options.manual;

@@ -21,7 +21,7 @@
 #include <stdio.h>
 
 #define WITH_POLICY 250 /* permille of the seeds with operators */
-#define BY_SCRIPT   500 /* ... of these: the script, not dice */
+#define BY_SCRIPT   500 /* permille of the seeds with a policy: it is the script, not dice */
 
 /* What the host knew before it got the answer. */
 struct before {
@@ -64,7 +64,7 @@ bool policy_is_own(const struct sim *sim)
     return sim->plan.policy == SIM_POLICY_SCRIPT && has;
 }
 
-/* ---- asked, and answered later ---- */
+/* ---- the policy is asked, and answers later ---- */
 
 void policy_note(void *context, uint64_t request_id, struct slice view)
 {
@@ -90,13 +90,12 @@ static bool throw_dice(struct sim *sim, bool admission, struct buffer *actions, 
 {
     static const char *const verbs[] = {"promote", "promote", "evict", "demote", "leader"};
     static const uint8_t nonsense[] = {0x93, 0x01, 0xc1};
-    uint64_t mood = draw(sim, STREAM_POLICY, 10);
-    if (mood == 0) {
-        error_set(problem, ERROR_SCRIPT, "policy.lua:%" PRIu64 ": the dice have fallen off the table",
-                  draw(sim, STREAM_POLICY, 100));
+    uint64_t kind = draw(sim, STREAM_POLICY, 10);
+    if (kind == 0) {
+        error_set(problem, ERROR_SCRIPT, "policy.lua:%" PRIu64 ": a random error", draw(sim, STREAM_POLICY, 100));
         return false;
     }
-    if (mood == 1) {
+    if (kind == 1) {
         buffer_append_slice(actions, slice_of(nonsense, sizeof nonsense));
         return false;
     }
@@ -117,7 +116,7 @@ static bool throw_dice(struct sim *sim, bool admission, struct buffer *actions, 
 }
 
 /* In the end every server is admitted and promoted. */
-static void be_sensible(struct slice view, bool admission, struct buffer *actions)
+static void admit_and_promote(struct slice view, bool admission, struct buffer *actions)
 {
     struct slice servers = {0}, server, text, id;
     struct buffer list = {0};
@@ -145,7 +144,7 @@ static void be_sensible(struct slice view, bool admission, struct buffer *action
     buffer_deinit(&list);
 }
 
-/* false: the policy has failed, or returned nonsense. */
+/* Writes the policy's actions. Returns false if the policy has failed or returned nonsense. */
 static bool decide(struct sim_node *node, struct slice view, bool admission, struct buffer *actions,
                    struct error *problem)
 {
@@ -153,7 +152,7 @@ static bool decide(struct sim_node *node, struct slice view, bool admission, str
     if (sim->plan.policy == SIM_POLICY_DICE && sim->phase == PHASE_SAFETY)
         return throw_dice(sim, admission, actions, problem);
     if (sim->plan.policy == SIM_POLICY_DICE) {
-        be_sensible(view, admission, actions);
+        admit_and_promote(view, admission, actions);
         return true;
     }
     unsigned app = node->app != 0 ? node->app : 1;
@@ -206,13 +205,13 @@ static void judge_change(struct sim_node *node, const struct before *before, con
     }
     if (voters > voters_before) COVER(sim, policy_promotions);
     if (voters < voters_before) COVER(sim, policy_losses);
-    if (changed != 1) breach(sim, node, "policy_safe", "changes %u servers at a policy's word", changed);
+    if (changed != 1) breach(sim, node, "policy_safe", "changes %u servers for one answer of a policy", changed);
     bool votes_stay = changed == 1 && learners_gone == 1;
     if (!votes_stay && heard * 2 <= voters)
-        breach(sim, node, "policy_safe", "of %u voters that a policy leaves %u are heard", voters, heard);
+        breach(sim, node, "policy_safe", "a policy leaves %u voters, of which only %u are heard", voters, heard);
     if (voters < voters_before && voters < sim->plan.settings.policy_voters_min)
         breach(sim, node, "policy_safe", "a policy leaves %u voters", voters);
-    if (!check_stays_voter(now, node)) breach(sim, node, "policy_safe", "a policy takes its leader's vote");
+    if (!check_stays_voter(now, node)) breach(sim, node, "policy_safe", "a policy takes the vote from its leader");
 }
 
 static void judge(struct sim_node *node, const struct before *before, bool failed)
@@ -228,7 +227,8 @@ static void judge(struct sim_node *node, const struct before *before, bool faile
     bool moves = !raft_id_equal(&status.transfer_target, &before->target) && !raft_id_none(&status.transfer_target);
     if (failed && (changed || moves)) breach(sim, node, "policy_failed", "a policy that failed has changed something");
     if (moves && !raft_configuration_stays_voter(status.configuration, &status.transfer_target))
-        breach(sim, node, "policy_safe", "hands leadership to %s, which does not vote", status.transfer_target.text);
+        breach(sim, node, "policy_safe", "transfers leadership to %s, which does not vote",
+               status.transfer_target.text);
     if (moves) COVER(sim, policy_transfers);
     if (changed) judge_change(node, before, status.configuration);
 }

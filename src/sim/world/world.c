@@ -1,5 +1,6 @@
 /*
- * The world: a heap of events ordered by virtual time, then by the order of pushing, and the seeded random streams.
+ * The world: a heap of events (four children to a parent) ordered by virtual time, then by the order of pushing, and
+ * the seeded random streams.
  *
  * The streams are separate so that, for example, one more request does not change what the disk draws.
  */
@@ -21,7 +22,6 @@ static bool before(const struct sim_event *a, const struct sim_event *b)
     return a->at_us != b->at_us ? a->at_us < b->at_us : a->sequence < b->sequence;
 }
 
-/* The caller may fill in lifetime, number and data of the returned event before it pushes another one. */
 struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, enum sim_event_kind kind, unsigned node)
 {
     struct sim_event event = {
@@ -64,7 +64,6 @@ static void sift_down(struct sim_world *world, size_t hole, const struct sim_eve
     world->heap[hole] = *event;
 }
 
-/* false: nothing is due by `until_us`, and the clock is set to that time (unless it is UINT64_MAX). */
 bool world_pop(struct sim_world *world, uint64_t until_us, struct sim_event *event)
 {
     if (world->count == 0 || world->heap[0].at_us > until_us) {
@@ -79,7 +78,6 @@ bool world_pop(struct sim_world *world, uint64_t until_us, struct sim_event *eve
     return true;
 }
 
-/* An event of a paused node is repeated when the pause ends, after all events already pushed for that time. */
 void world_defer(struct sim_world *world, const struct sim_event *event, uint64_t until_us)
 {
     assert(until_us > world->now_us);

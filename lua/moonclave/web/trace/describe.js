@@ -66,10 +66,10 @@ const WORDS = {
   state: (f) => f.changes.map(([field, value]) => STATE_WORDS[field](value)).join(", "),
   send: (f) => "\u2192 " + name(f.peer) + "  " + messageWords(f),
   receive: (f) => "\u2190 " + name(f.node) + "  " + way(f),
-  double: (f) => "\u21c9 " + name(f.peer) + "  doubled: " + way(f),
+  duplicate: (f) => "\u21c9 " + name(f.peer) + "  duplicated: " + way(f),
   lost: (f) => "\u21e2 " + name(f.peer) + "  lost (" + f.text + "): " + way(f),
   hello: (f) => "hello of " + name(f.peer) + ": " + f.text,
-  parted: (f) => "loses the connection to " + name(f.peer),
+  hangup: (f) => "loses the connection to " + name(f.peer),
   persist: (f) => "disk write " + f.number + ": " + [f.c ? "term and vote" : "", f.a ? "cut from " + f.a : "",
     f.b ? entries(f.b) : ""].filter(Boolean).join(", "),
   bootstrap: () => "bootstraps the cluster",
@@ -85,8 +85,8 @@ const WORDS = {
   fault: (f) => "fault: " + f.text,
   cut: (f) => f.deaf.some((bits) => bits) ? "cut off: " + cutWords(f.deaf) + (f.until ? ", until "
     + seconds(f.until) : "") : "all nodes hear each other again",
-  ail: (f) => f.text + (f.until ? " until " + seconds(f.until) : ""),
-  well: (f) => "no more: " + f.text,
+  impaired: (f) => f.text + (f.until ? " until " + seconds(f.until) : ""),
+  recovered: (f) => "no more: " + f.text,
   phase: (f) => "phase: " + f.text + (f.a ? ", healthy " + nodesOf(f.a) : ""),
   log: (f) => "log: " + f.text,
   violation: (f) => "VIOLATES " + f.text,
@@ -108,15 +108,15 @@ function searchText(i) {
 // ---- groups ----
 const GROUPS = [
   ["appends", "log messages"], ["votes", "votes"], ["other", "other messages"], ["roles", "roles"], ["state", "state"],
-  ["disk", "disk"], ["apply", "applies"], ["clients", "clients"], ["faults", "faults"], ["life", "processes"],
+  ["disk", "disk"], ["apply", "applies"], ["clients", "clients"], ["faults", "faults"], ["processes", "processes"],
   ["links", "connections"], ["log", "log"],
 ];
 const GROUP_OF_KIND = {
   role: "roles", state: "state", persist: "disk", bootstrap: "disk", written: "disk", reported: "disk", kept: "disk",
   snapshot: "disk", compacted: "disk", restored: "apply",
-  apply: "apply", ask: "clients", reply: "clients", settle: "clients", fault: "faults", cut: "faults", ail: "faults",
-  well: "faults", phase: "faults", violation: "faults", start: "life", stop: "life", stopped: "life", crash: "life",
-  fatal: "life", hello: "links", parted: "links", log: "log",
+  apply: "apply", ask: "clients", reply: "clients", settle: "clients", fault: "faults", cut: "faults",
+  impaired: "faults", recovered: "faults", phase: "faults", violation: "faults", start: "processes", stop: "processes",
+  stopped: "processes", crash: "processes", fatal: "processes", hello: "links", hangup: "links", log: "log",
 };
 const groupNumber = new Map(GROUPS.map(([group], k) => [group, k]));
 const groupOf = new Uint8Array(COUNT);

@@ -28,15 +28,15 @@ function goTo(row, { still = false, quiet = false } = {}) {
 }
 function flightOf(row) {
   const kind = KIND_NAMES[kindOf[row]];
-  if (kind !== "send" && kind !== "receive" && kind !== "lost" && kind !== "double") return null;
+  if (kind !== "send" && kind !== "receive" && kind !== "lost" && kind !== "duplicate") return null;
   const message = messages.get(rows[row][5]);
   return message && (message.ends.find((flight) => flight.i === row) || message.ends[0] || null);
 }
 
 // The next event that passes the filters.
 function stepBy(count) {
-  const place = placeInList(view.row), on = shown.rows[place] === view.row;
-  const next = count > 0 ? place + count - (on ? 0 : 1) : place + count;
+  const position = positionInList(view.row), on = shown.rows[position] === view.row;
+  const next = count > 0 ? position + count - (on ? 0 : 1) : position + count;
   if (shown.rows.length) goTo(shown.rows[Math.max(0, Math.min(shown.rows.length - 1, next))]);
 }
 
@@ -94,14 +94,14 @@ function under(px, py) {
   return { node, t };
 }
 function nearest(px, py) {
-  let best = null, least = 5;
+  let best = null, nearest = 5;
   for (const flight of box.flights) {
     const [x0, y0, x1, y1] = line(flight);
     if (px < Math.min(x0, x1) - 6 || px > Math.max(x0, x1) + 6) continue;
     const dx = x1 - x0, dy = y1 - y0, size = dx * dx + dy * dy || 1;
     const part = Math.max(0, Math.min(1, ((px - x0) * dx + (py - y0) * dy) / size));
     const distance = Math.hypot(px - x0 - part * dx, py - y0 - part * dy);
-    if (distance < least) { least = distance; best = flight; }
+    if (distance < nearest) { nearest = distance; best = flight; }
   }
   return best;
 }
@@ -115,7 +115,7 @@ function tipLines(what) {
       element("p", { text: messageWords(message.fields) }),
       element("p", { class: "soft", text: "sent " + seconds(t0) + (lost ? t1 > t0 ? ", lost " + seconds(t1) + ": " + why
         : ", lost: " + why : open ? ", under way at the end" : ", received " + seconds(t1) + " after " + span(t1 - t0))
-        + (message.copies > 1 ? ", doubled" : "") })];
+        + (message.copies > 1 ? ", duplicated" : "") })];
   }
   if (what.operation) {
     const op = what.operation, outcome = OUTCOMES[op.outcome];
@@ -148,7 +148,7 @@ function nodeTip(node, t) {
   pair("disk log", state.diskLast);
   pair("disk term", state.diskTerm);
   pair("disk queue", state.queue);
-  const word = !state.up ? "down" : !state.term ? "blank" : ROLES[state.role] + " of t" + state.term;
+  const word = !state.up ? "down" : !state.term ? "no term" : ROLES[state.role] + " of t" + state.term;
   const lines = [element("b", { text: name(node) + "  " + word + (paused ? ", paused" : "") }), pairs,
     element("p", { class: "soft", text: seconds(t) + " s" })];
   if (cut && cut.deaf[node]) lines.push(element("p", { text: "does not hear " + nodesOf(cut.deaf[node]) }));
@@ -165,7 +165,7 @@ function showTip(what, clientX, clientY) {
 
 // ---- the pointer: the lanes are dragged, the time above them scrubs, a click picks ----
 const pointer = { mode: "", x: 0, t0: 0, t1: 0, moved: false };
-function place(event) {
+function pointAt(event) {
   const bounds = canvas.getBoundingClientRect();
   return [event.clientX - bounds.left, event.clientY - bounds.top];
 }
@@ -173,14 +173,14 @@ const rowNear = (t) => { const k = rowOfTime(t); return k > 0 && t - at[k - 1] <
 
 canvas.addEventListener("pointerdown", (event) => {
   if (event.button !== 0) return;
-  const [px, py] = place(event);
+  const [px, py] = pointAt(event);
   canvas.setPointerCapture(event.pointerId);
   Object.assign(pointer, { mode: py < AXIS + PHASES && px >= GUTTER ? "scrub" : "drag", x: px, t0: view.t0, t1: view.t1,
     moved: false });
   if (pointer.mode === "scrub") goTo(rowNear(timeAt(clampX(px))));
 });
 canvas.addEventListener("pointermove", (event) => {
-  const [px, py] = place(event);
+  const [px, py] = pointAt(event);
   if (pointer.mode === "scrub") { goTo(rowNear(timeAt(clampX(px)))); return; }
   if (pointer.mode === "drag") {
     if (Math.abs(px - pointer.x) > 3) pointer.moved = true;
@@ -199,7 +199,7 @@ canvas.addEventListener("pointermove", (event) => {
   showTip(what, event.clientX, event.clientY);
 });
 canvas.addEventListener("pointerup", (event) => {
-  const [px, py] = place(event), mode = pointer.mode;
+  const [px, py] = pointAt(event), mode = pointer.mode;
   pointer.mode = "";
   canvas.classList.remove("dragging");
   if (mode !== "drag" || pointer.moved || px < GUTTER) return;
@@ -219,9 +219,9 @@ canvas.addEventListener("wheel", (event) => {
     show(view.t0 + by, view.t1 + by);
     return;
   }
-  zoom(Math.exp(Math.max(-60, Math.min(60, event.deltaY * unit)) * .0052), timeAt(clampX(place(event)[0])));
+  zoom(Math.exp(Math.max(-60, Math.min(60, event.deltaY * unit)) * .0052), timeAt(clampX(pointAt(event)[0])));
 }, { passive: false });
-canvas.addEventListener("dblclick", (event) => zoom(event.shiftKey ? 3 : 1 / 3, timeAt(clampX(place(event)[0]))));
+canvas.addEventListener("dblclick", (event) => zoom(event.shiftKey ? 3 : 1 / 3, timeAt(clampX(pointAt(event)[0]))));
 
 let mapping = false;
 function fromMap(event) {
@@ -378,8 +378,8 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
 // If the beginning of a run is left out, the first rows give the state at that time.
 function firstRow() {
   let row = 0;
-  const told = ["phase", "state", "ail", "cut"];
-  while (record.dropped > 0 && row < COUNT - 1 && told.includes(KIND_NAMES[kindOf[row]])) row++;
+  const repeated = ["phase", "state", "impaired", "cut"];
+  while (record.dropped > 0 && row < COUNT - 1 && repeated.includes(KIND_NAMES[kindOf[row]])) row++;
   return row;
 }
 showAll();

@@ -41,8 +41,8 @@ function hatch(context, key, stroke, gap, back) {
 
 // ---- layout ----
 const faultSpans = [...cuts.map((cut) => ({ ...cut, label: cut.text, hue: "--cut" })),
-  ...ails.filter((ail) => ail.t1 > ail.t0)
-    .map((ail) => ({ ...ail, label: name(ail.node) + " " + ail.text, hue: "--fault" }))]
+  ...impairments.filter((fault) => fault.t1 > fault.t0)
+    .map((fault) => ({ ...fault, label: name(fault.node) + " " + fault.text, hue: "--fault" }))]
   .sort((a, b) => a.t0 - b.t0);
 const faultRows = (() => { // each in the first row that is free
   const ends = [];
@@ -120,7 +120,7 @@ function logScale() {
 function drawLog(node, scale) {
   if (!scale) return;
   const list = states[node], [first, end] = inView(list);
-  const bottom = barTop(node) - 4, tall = bottom - laneTop(node) - (box.lane < 64 ? 6 : 18); // room for words above it
+  const bottom = barTop(node) - 4, tall = bottom - laneTop(node) - (box.lane < 64 ? 6 : 18); // space for words above it
   const y = (index) => bottom - Math.max(0, index - scale.low) / (scale.high - scale.low) * tall;
   const path = (field, fill) => {
     let drawn = false, since = -Infinity; // steps closer than a pixel's part are drawn as one
@@ -236,7 +236,7 @@ function labelPiece(state, from, to, top) {
     return;
   }
   const role = leads ? "leads " : runs ? (state.role === 1 ? "pre " : "runs ") : "";
-  const text = state.term ? role + "t" + state.term : "blank";
+  const text = state.term ? role + "t" + state.term : "no term";
   label(text, from, to, middle, leads ? color("--paper") : color("--ink"), leads ? 650 : 450, runs);
 }
 

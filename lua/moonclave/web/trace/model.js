@@ -28,7 +28,7 @@ const MESSAGE_FIELDS = {
   install_snapshot: ["term", "index", "size", "attempt", "offset", "bytes"],
   snapshot_result: ["term", "index", "status", "attempt", "offset", "match"],
 };
-const string = (place) => place < 0 ? "" : STRINGS[place];
+const string = (position) => position < 0 ? "" : STRINGS[position];
 
 // The fields of a row by name. src/bindings/sim/moments.c defines the letters.
 function read(i) {
@@ -76,7 +76,7 @@ const pauses = Array.from({ length: NODES }, () => []);   // { t0, t1 }
 const messages = new Map();                               // by number: { i, t, from, to, style, fields, ends: [] }
 const flights = [];                                       // { message, t0, t1, lost, open, i }
 const requests = new Map();                               // by number
-const cuts = [], ails = [], strikes = [], phases = [];    // { t0, t1, i, ... }
+const cuts = [], impairments = [], strikes = [], phases = [];    // { t0, t1, i, ... }
 const bodies = new Map();                                 // by index: what is applied there
 let violationRow = -1, clients = 0;
 
@@ -108,7 +108,7 @@ const takers = {
     messages.set(fields.number, { i, t, from: fields.node, to: fields.peer, style: styleOf(fields), fields, ends: [],
       copies: 1 });
   },
-  double(i, t, fields) {
+  duplicate(i, t, fields) {
     const message = messages.get(fields.number);
     if (message) message.copies = 2;
   },
@@ -126,17 +126,17 @@ const takers = {
       cuts.push({ t0: t, t1: Infinity, i, deaf: fields.deaf, until: fields.until, text: cutWords(fields.deaf) });
     }
   },
-  ail(i, t, fields) {
+  impaired(i, t, fields) {
     const end = fields.a ? t : fields.until || Infinity;
-    const ail = { t0: t, t1: end, i, node: fields.node, text: fields.text, until: fields.until };
-    for (const open of ails) {
-      if (open.node === ail.node && open.text === ail.text && open.t1 > t) open.t1 = t;
+    const fault = { t0: t, t1: end, i, node: fields.node, text: fields.text, until: fields.until };
+    for (const open of impairments) {
+      if (open.node === fault.node && open.text === fault.text && open.t1 > t) open.t1 = t;
     }
-    ails.push(ail);
-    if (ail.text === "paused") pauses[ail.node].push(ail);
+    impairments.push(fault);
+    if (fault.text === "paused") pauses[fault.node].push(fault);
   },
-  well(i, t, fields) {
-    for (const open of ails) {
+  recovered(i, t, fields) {
+    for (const open of impairments) {
       if (open.node === fields.node && open.text === fields.text && open.t1 > t) open.t1 = t;
     }
   },
@@ -218,7 +218,7 @@ for (const message of messages.values()) {
   }
 }
 flights.sort((a, b) => a.t0 - b.t0);
-for (const list of [cuts, ails, phases]) for (const span of list) if (span.t1 === Infinity) span.t1 = END;
+for (const list of [cuts, impairments, phases]) for (const span of list) if (span.t1 === Infinity) span.t1 = END;
 const flightStarts = Float64Array.from(flights, (flight) => flight.t0);
 const latest = (() => { // the latest end among the flights up to each: where a search to the left may stop
   const list = new Float64Array(flights.length);

@@ -42,7 +42,7 @@ function stateLine(node, i) {
   const cell = (field, text, off) => element("td", { text,
     class: before[field] !== state[field] && list.length ? "new" : off ? "off" : "" });
   const paused = pausedAt(node, at[i]);
-  const role = !state.up ? "down" : paused ? "paused" : !state.term ? "blank"
+  const role = !state.up ? "down" : paused ? "paused" : !state.term ? "no term"
     : state.role === LEADER ? "leads" : state.role ? (state.role === 1 ? "pre" : "runs")
     : state.leader ? "\u2192 n" + state.leader : "follows";
   const off = !state.up;
@@ -76,7 +76,8 @@ function refilter() {
   follow();
 }
 
-const CLASSES = { violation: "violation", fault: "fault", cut: "fault", ail: "fault", phase: "fault", state: "state" };
+const CLASSES = { violation: "violation", fault: "fault", cut: "fault", impaired: "fault", phase: "fault",
+  state: "state" };
 
 function showList() {
   const first = Math.max(0, Math.floor(list.scrollTop / ROW) - 4);
@@ -98,14 +99,14 @@ function showList() {
   long.replaceChildren(...lines);
 }
 
-// The cursor's place in the list; if its row is filtered out, the place where it would be.
-const placeInList = (i) => below(shown.rows, i);
+// The cursor's position in the list; if its row is filtered out, the position where it would be.
+const positionInList = (i) => below(shown.rows, i);
 
 // Scrolls the list to the cursor.
 function follow() {
-  const place = placeInList(view.row) * ROW, room = list.clientHeight;
+  const position = positionInList(view.row) * ROW, space = list.clientHeight;
   const top = list.scrollTop;
-  if (place < top + ROW * 2 || place > top + room - ROW * 3) list.scrollTop = place - room / 2 + ROW;
+  if (position < top + ROW * 2 || position > top + space - ROW * 3) list.scrollTop = position - space / 2 + ROW;
   showList();
 }
 
@@ -118,16 +119,16 @@ function research() {
 
 function showFound() {
   const count = search.hits.length;
-  const place = below(search.hits, view.row);
-  $("found").textContent = !search.text ? "" : !count ? "none" : search.hits[place] === view.row
-    ? grouped(place + 1) + " of " + grouped(count) : grouped(count);
+  const position = below(search.hits, view.row);
+  $("found").textContent = !search.text ? "" : !count ? "none" : search.hits[position] === view.row
+    ? grouped(position + 1) + " of " + grouped(count) : grouped(count);
   $("before").disabled = $("after").disabled = !count;
 }
 
 function toMatch(direction) {
   if (!search.hits.length) return;
-  const place = below(search.hits, view.row, direction > 0);
-  const k = direction > 0 ? place % search.hits.length : (place - 1 + search.hits.length) % search.hits.length;
+  const position = below(search.hits, view.row, direction > 0);
+  const k = direction > 0 ? position % search.hits.length : (position - 1 + search.hits.length) % search.hits.length;
   goTo(search.hits[k]);
 }
 

@@ -33,7 +33,7 @@ function drawAxis() {
   }
 }
 
-// Text, if there is room for it.
+// Text, if there is space for it.
 function clipped(text, from, to, y, fill, face) {
   if (to - from < 12) return;
   ink.font = face;
@@ -145,11 +145,11 @@ function drawGutter() {
     if (box.lane < 34) continue;
     ink.font = font(10.5);
     ink.fillStyle = color("--soft");
-    ink.fillText(standing(node, state), 14, middle + 6);
+    ink.fillText(condition(node, state), 14, middle + 6);
   }
 }
-const standing = (node, state) => !state.up ? "down" : pausedAt(node, at[view.row]) ? "paused" : !state.term ? "blank"
-  : ["follows", "pre", "runs", "leads"][state.role] + " t" + state.term;
+const condition = (node, state) => !state.up ? "down" : pausedAt(node, at[view.row]) ? "paused"
+  : !state.term ? "no term" : ["follows", "pre", "runs", "leads"][state.role] + " t" + state.term;
 
 function drawCursor() {
   const violation = about.violation ? about.violation.invariant : "violation";
