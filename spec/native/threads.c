@@ -36,7 +36,7 @@
 static const char *const kinds[] = {"begin", "write", "finish", "abort", "read", "receive", "install", "compact", NULL};
 static const char *const faults[] = {"crash", "full", "error", "read_error", NULL};
 
-/* Entries of a write: the disk thread reads them until the write is reported. */
+/* Entries of a write: the log thread reads them until the write is reported. */
 struct held {
     struct held *next;
     struct raft_entry *entries;
@@ -49,8 +49,8 @@ struct threads {
     char vfs_name[48];
     struct vfs_lossy *vfs;
     struct store *store;
-    struct disk *disk;
-    struct files *files;
+    struct log_thread *disk;
+    struct snapshot_thread *files;
     bool stopped;
     struct held *held;
     uint64_t sequence;
@@ -153,16 +153,16 @@ static int collect(lua_State *L)
     pthread_mutex_unlock(&t->mutex);
     lua_newtable(L);
     t->L = L;
-    files_gather(t->files);
-    disk_collect(t->disk);
-    files_report(t->files);
-    disk_flush(t->disk);
+    snapshot_thread_gather(t->files);
+    log_thread_collect(t->disk);
+    snapshot_thread_report(t->files);
+    log_thread_flush(t->disk);
     return 1;
 }
 
 static int flush(lua_State *L)
 {
-    disk_flush(check(L)->disk);
+    log_thread_flush(check(L)->disk);
     return 0;
 }
 
@@ -173,14 +173,15 @@ static int vote(lua_State *L)
     struct threads *t = check(L);
     struct raft_persist write = {.sequence = ++t->sequence, .has_hard_state = true};
     write.hard_state.term = (raft_term)luaL_checkinteger(L, 2);
-    disk_persist(t->disk, &write);
+    log_thread_persist(t->disk, &write);
     lua_pushinteger(L, (lua_Integer)t->sequence);
     return 1;
 }
 
 static int read_log(lua_State *L)
 {
-    disk_read(check(L)->disk, 0, (raft_index)luaL_checkinteger(L, 2), (raft_index)luaL_checkinteger(L, 3), SIZE_MAX);
+    log_thread_read(check(L)->disk, 0, (raft_index)luaL_checkinteger(L, 2), (raft_index)luaL_checkinteger(L, 3),
+                    SIZE_MAX);
     return 0;
 }
 
@@ -204,8 +205,8 @@ static int append(lua_State *L)
     held->next = t->held;
     t->held = held;
     struct raft_persist write = {.sequence = ++t->sequence, .entries = held->entries, .entry_count = count};
-    disk_persist(t->disk, &write);
-    disk_flush(t->disk);
+    log_thread_persist(t->disk, &write);
+    log_thread_flush(t->disk);
     lua_pushinteger(L, (lua_Integer)t->sequence);
     lua_pushinteger(L, (lua_Integer)t->last);
     lua_pushinteger(L, (lua_Integer)t->chain);
@@ -226,7 +227,7 @@ static int snapshot(lua_State *L)
     struct slice bytes = field_slice(L, 2, "bytes");
     if (bytes.size > 0) job.bytes.blob = blob_new(bytes.data, bytes.size);
     if (bytes.size > 0) job.bytes.bytes = slice_of(job.bytes.blob->data, bytes.size);
-    files_give(t->files, &job);
+    snapshot_thread_submit(t->files, &job);
     blob_unref(job.bytes.blob);
     return 0;
 }
@@ -234,8 +235,8 @@ static int snapshot(lua_State *L)
 static int counters(lua_State *L)
 {
     struct threads *t = check(L);
-    struct files_counters files = files_counters(t->files);
-    struct disk_counters disk = disk_counters(t->disk);
+    struct snapshot_thread_counters files = snapshot_thread_counters(t->files);
+    struct log_thread_counters disk = log_thread_counters(t->disk);
     lua_createtable(L, 0, 8);
     set_u64(L, "taken", files.taken);
     set_u64(L, "installed", files.installed);
@@ -290,16 +291,16 @@ static int durable(lua_State *L)
 
 static int start(lua_State *L, struct threads *t)
 {
-    const struct disk_events disk_events = {t, persisted, bootstrapped, log_read, failed};
-    const struct files_events files_events = {t, done, failed};
+    const struct log_thread_events log_thread_events = {t, persisted, bootstrapped, log_read, failed};
+    const struct snapshot_thread_events snapshot_thread_events = {t, done, failed};
     struct error error;
     if (store_open(&t->options, &t->store, &error)) return push_failure(L, &error);
     t->sequence = 0;
     t->last = store_durable(t->store)->last_index;
     t->chain = store_durable(t->store)->last_chain;
     t->stopped = false;
-    t->disk = disk_start(t->store, &disk_events, wake, t);
-    t->files = files_start(t->store, t->disk, NULL, &files_events, wake, t);
+    t->disk = log_thread_start(t->store, &log_thread_events, wake, t);
+    t->files = snapshot_thread_start(t->store, t->disk, NULL, &snapshot_thread_events, wake, t);
     lua_pushvalue(L, 1);
     return 1;
 }
@@ -307,8 +308,8 @@ static int start(lua_State *L, struct threads *t)
 static void stop(struct threads *t)
 {
     if (t->stopped || t->store == NULL) return;
-    files_stop(t->files);
-    disk_stop(t->disk);
+    snapshot_thread_stop(t->files);
+    log_thread_stop(t->disk);
     t->stopped = true;
 }
 
@@ -316,8 +317,8 @@ static void shut(struct threads *t)
 {
     if (t->store == NULL) return;
     stop(t);
-    files_free(t->files);
-    disk_free(t->disk);
+    snapshot_thread_free(t->files);
+    log_thread_free(t->disk);
     store_close(t->store);
     t->store = NULL;
     while (t->held != NULL) {

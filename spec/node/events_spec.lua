@@ -196,12 +196,12 @@ describe("a node's events", function()
       assert.equal("bad_request", problem.code)
     end
     client.socket:close()
-    local before = tonumber(c:status "n1":match '"tickets":(%d+)')
+    local before = tonumber(c:status "n1":match '"pending_requests":(%d+)')
     for _ = 1, 5 do
       local leaver = rpc(c, "n1")
       for _ = 1, 100 do leaver:begin("events", { base.object { wait_ms = 60000 } }, function() end) end
       leaver:call("status", {})
-      assert.is_true(tonumber(c:status "n1":match '"tickets":(%d+)') >= before + 100)
+      assert.is_true(tonumber(c:status "n1":match '"pending_requests":(%d+)') >= before + 100)
       leaver.socket:close()
       local s = stream(c, "n1", "/v1/events")
       cluster.eventually("its head", function() return s.head end)
@@ -209,7 +209,7 @@ describe("a node's events", function()
     end
     cluster.eventually("all are forgotten", function()
       local status = c:status "n1"
-      return tonumber(status:match '"tickets":(%d+)') == before, status
+      return tonumber(status:match '"pending_requests":(%d+)') == before, status
     end)
   end)
 end)

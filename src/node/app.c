@@ -8,17 +8,17 @@
 #include "script/bundle.h"
 #include "script/policy.h"
 
-static void script_says(void *component, const char *text)
+static void log_script_line(void *component, const char *text)
 {
     log_write(LOG_LEVEL_INFO, component, "%s", text);
 }
 
-/* ---- the scripts' life ---- */
+/* ---- opening and loading ---- */
 
 void app_open(struct node *node)
 {
-    node->fsm = fsm_new(&node->options->settings, script_says, "fsm");
-    node->policy = policy_vm_new(script_says, "policy");
+    node->fsm = fsm_new(&node->options->settings, log_script_line, "fsm");
+    node->policy = policy_vm_new(log_script_line, "policy");
     const struct node_options *options = node->options;
     const struct server_options server = {
         .loop = &node->loop,
@@ -50,7 +50,7 @@ void app_close(struct node *node)
     node->policy = NULL;
 }
 
-static void warn_if_other(struct node *node, struct slice bundle)
+static void warn_if_local_app_differs(struct node *node, struct slice bundle)
 {
     struct buffer local = {0};
     const char *path = node->options->app;
@@ -66,7 +66,7 @@ void app_load(struct node *node)
     struct error error;
     const struct slice bundle = buffer_slice(&server_app(node->server)->bundle);
     server_api_loading(node->server);
-    warn_if_other(node, bundle);
+    warn_if_local_app_differs(node, bundle);
     /* A policy that does not load fails at every question until another version comes: the membership stays as it
      * is. */
     if (policy_vm_load(node->policy, bundle, &error) != ERROR_OK)
@@ -78,14 +78,14 @@ void app_load(struct node *node)
 
 static void decide(void *context)
 {
-    struct later_bytes *question = context;
+    struct deferred_bytes *question = context;
     struct node *node = question->node;
     struct buffer actions = {0};
     struct error error;
     if (node->policy != NULL) {
         if (server_app(node->server)->load_due) app_load(node); /* the app's policy may have come in this very turn */
         enum error_code code = policy_vm_decide(node->policy, question->bytes, &actions, &error);
-        host_policy_decided(node->host, question->number, buffer_slice(&actions), code != ERROR_OK ? &error : NULL);
+        host_policy_decided(node->host, question->request_id, buffer_slice(&actions), code != ERROR_OK ? &error : NULL);
     }
     buffer_deinit(&actions);
     memory_free(question);
@@ -93,5 +93,5 @@ static void decide(void *context)
 
 void policy_ask(void *node, uint64_t request_id, struct slice view)
 {
-    node_later_bytes(node, decide, request_id, ERROR_OK, view);
+    node_defer_bytes(node, decide, request_id, view);
 }

@@ -1,5 +1,5 @@
 /*
- * What the files of node/ share. One struct holds the node; each file has its part and its functions here.
+ * What the files of node/ share: the struct that holds a node, and the functions of each file.
  *
  * The one rule to know: a port of the host never calls back into the host. What follows from an answer is passed to
  * net_defer, and done at the end of the turn.
@@ -12,7 +12,6 @@
 #include "net/net.h"
 #include "node/disk/log_thread.h"
 #include "node/disk/snapshot_thread.h"
-#include "node/monitor/metrics.h"
 #include "node/node.h"
 #include "script/fsm/fsm.h"
 #include "server/auth.h"
@@ -21,25 +20,25 @@
 #include "store/store.h"
 #include "worker/pool.h"
 
+#include <sys/queue.h>
+
 /* A deferred call with a copy of some bytes: `run` gets this struct, and frees it. */
-struct later_bytes {
+struct deferred_bytes {
     struct deferred deferred;
     struct node *node;
-    uint64_t number;
-    enum error_code code;
+    uint64_t request_id;
     struct slice bytes; /* after the struct */
 };
 
 struct node {
-    const struct node_options *options;
-    struct node_options *own; /* the same struct; its settings change while the node runs */
+    struct node_options *options; /* its settings change while the node runs */
     uv_loop_t loop;
     struct net *net;
     struct store *store;
-    struct store_entries former; /* the last entries of the log at the start: for host_last_commands */
-    struct disk *disk;
-    struct files *files;
-    volatile uint64_t *deaths; /* the page of deaths.c; null: there is none */
+    struct store_entries last_entries; /* of the log at the start, for host_last_commands */
+    struct log_thread *log_thread;
+    struct snapshot_thread *snapshot_thread;
+    volatile uint64_t *crash_marker; /* the mapped page; null: there is none */
     struct fsm *fsm;
     struct host *host;
     struct server *server;
@@ -47,10 +46,10 @@ struct node {
     uint64_t api_user, api_group; /* of --api-user; user 0: the node's */
     struct policy_vm *policy;
     struct peers *peers;
-    struct door *door;
+    struct listeners *listeners;
     struct overview *overview;
 
-    uv_timer_t timer;     /* the host's */
+    uv_timer_t timer;     /* calls host_timer */
     uint64_t deadline_us; /* when the host wants to be called; 0: never */
     uint64_t armed_us;    /* when the timer will fire; 0: not running */
     uv_timer_t stop_timer;
@@ -62,31 +61,33 @@ struct node {
     bool stopping, stopped;
     enum exit_status status;
     uint64_t started_ms;
-    struct evidence *evidence; /* being written, or the last one; null: none */
-    struct backup *backups;    /* in progress */
-    uint64_t backup_token;     /* the last one given out */
+    struct divergence_dump *dump; /* being written, or the last one; null: none */
+    LIST_HEAD(, backup) backups;  /* in progress */
+    uint64_t backup_token;        /* the last one given out */
 };
 
-/* ---- node.c ---- */
-void node_later_bytes(struct node *node, void (*run)(void *bytes), uint64_t number, enum error_code code,
-                      struct slice bytes);
-void node_settings(void *node, const struct settings *settings);                  /* host_ports.settings */
-void node_fatal(void *node, const struct error *error) __attribute__((noreturn)); /* host_ports.fatal */
+/* ---- internal.c ---- */
+struct raft_status node_raft_status(const struct node *node); /* all zero while the node is uninitialized */
+/* Calls `run` at the end of the turn, with a struct deferred_bytes that has a copy of `bytes`. */
+void node_defer_bytes(struct node *node, void (*run)(void *bytes), uint64_t request_id, struct slice bytes);
+void node_suggest_doctor(const struct node *node); /* prints what to do about damaged data */
+/* Logs the error, and ends the process at once. */
+_Noreturn void node_fatal(void *node, const struct error *error);
 
 /* ---- ports.c ---- */
-void ports_fill(struct node *node, struct host_ports *ports);
+struct host_ports ports_for_host(struct node *node);
 struct server_ports ports_for_server(struct node *node);
-extern const struct disk_events ports_disk_events; /* without context */
-extern const struct files_events ports_files_events;
+void ports_start_threads(struct node *node); /* starts the log thread and the snapshot thread */
+void ports_stopped(void *node);              /* ends the event loop after this turn */
 
 /* ---- app.c: the scripts ---- */
 void app_open(struct node *node);
-void app_load(struct node *node); /* what ports.loaded has noted */
+void app_load(struct node *node); /* loads the app that host_ports.loaded has announced */
 void app_close(struct node *node);
 /* host_ports.policy: who may be a member; answered at the end of the turn. */
 void policy_ask(void *node, uint64_t request_id, struct slice view);
 
-/* ---- deaths.c: a page in the data folder that says which entry is being applied ---- */
+/* ---- disk/crash_marker.c: a page in the data folder that says which entry is being applied ---- */
 /* Opens or creates the page, and reports what earlier processes crashed on. On failure, logs the error, and the node
  * runs without the page. */
 struct host_crash_marker crash_marker_open(struct node *node);
@@ -94,33 +95,32 @@ void crash_marker_set(void *node, raft_index index); /* host_ports.applying */
 /* After a graceful stop the next process may once more try an entry that this one has halted at. */
 void crash_marker_close(struct node *node);
 
-/* ---- evidence.c ---- */
+/* ---- disk/divergence_dump.c ---- */
 enum host_consistency divergence_marker_read(const struct node *node);
-void divergence_marker_write(void *node, enum host_consistency consistency); /* these two are ports of the host */
-void divergence_dump_begin(void *node, const struct host_divergence_dump *evidence);
+void divergence_marker_write(void *node, enum host_consistency consistency); /* host_ports.store_consistency */
+void divergence_dump_begin(void *node, const struct host_divergence_dump *dump);
 void divergence_dump_wait(struct node *node); /* until the files are written */
 
-/* ---- door.c: the node's address, where nodes and RPC clients connect ---- */
+/* ---- peer/listener.c: all listening sockets ---- */
 enum error_code listener_open(struct node *node, struct error *error);
 void listener_stop_accepting(struct node *node); /* accepts no more connections */
 void listener_close(struct node *node);
 
-/* ---- backup.c: a snapshot as a file, to a client ---- */
-/* Of the options: consistency, timeout_ms. Null, with OVERLOADED: too many are being made already. Always to be ended
- * with backup_end. Without options it is the history. */
+/* ---- disk/backup.c: a snapshot as a file, to a client ---- */
+/* The first four are described in struct server_ports. */
 struct backup *backup_begin(void *node, const struct request *options, backup_answer *answer, void *context,
                             struct error *error);
 bool backup_is_busy(const struct backup *backup); /* an answer is still to come; null is allowed */
 void backup_next(struct backup *backup);          /* not while it is busy */
 void backup_end(struct backup *backup);           /* null is allowed */
-bool backups_own(uint64_t token);
+bool backups_own(uint64_t token); /* is this the token of a read for a backup? Then backups_read takes the report */
 void backups_read(struct node *node, const struct host_snapshot_report *report);
 
-/* ---- peers.c ---- */
+/* ---- peer/outgoing.c, peer/incoming.c: the connections between nodes ---- */
 void peers_open(struct node *node);
 void peers_close(struct node *node);
 /* For host_ports: peers (takes effect later), send, forward, forward_reply and send_state_note. */
-void peers_want(void *node, const struct host_peer *peers, size_t count);
+void peers_set(void *node, const struct host_peer *peers, size_t count);
 void peers_send(void *node, const struct raft_message *message);
 void peers_forward(void *node, const struct raft_id *to, uint64_t request_id, const struct request *request);
 void peers_forward_reply(void *node, const struct raft_id *to, uint64_t request_id, const struct reply *reply);
@@ -129,24 +129,12 @@ void peers_send_state_note(void *node, const struct raft_id *to, struct slice no
 /* false: the frame was certainly not sent. */
 bool peers_send_frame(void *node, const struct raft_id *to, const struct wire_frame *frame);
 bool peers_connected(void *node, const struct raft_id *id); /* can frames be sent to that node? */
-void peers_hello_again(struct node *node);                  /* this node's hello has changed */
+void peers_resend_hello(struct node *node);                 /* this node's hello has changed */
 /* After the secrets have changed: reconnects with the first secret, and uses the old connections until then. Call it
  * repeatedly for a while, to cover connections that are still being set up. */
 void peers_renew(void *node);
-void peers_dismiss(void *node); /* closes connections whose secret is not accepted any more */
+void peers_close_revoked(void *node); /* closes connections whose secret is not accepted any more */
 /* Takes over the stream, with its first bytes still unread. */
 void peers_incoming(struct node *node, struct net_stream *stream);
-
-/* ---- monitor/: reports for server_ports ---- */
-bool tell_status(void *node, struct buffer *out);
-bool tell_health(void *node, struct buffer *out);  /* false if no leader is known */
-bool tell_metrics(void *node, struct buffer *out); /* writes text, not a value */
-
-/* ---- platform.c ---- */
-
-struct health_report;
-struct platform platform_own(void);
-/* Adds a problem for each server that differs from this node in a way that matters. */
-void platform_compare(struct node *node, struct health_report *report);
 
 #endif

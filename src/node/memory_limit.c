@@ -7,7 +7,8 @@
  */
 #include "node/memory_limit.h"
 
-#include <stdbool.h>
+#include "base/buffer.h"
+
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -27,34 +28,24 @@ static uint64_t read_limit(const char *path)
 }
 
 /* The lowest limit of the group and all groups above it. Shortens `group`. */
-static uint64_t groups_allow(const char *mount, char *group, const char *file)
+static uint64_t lowest_limit(const char *mount, char *group, const char *file)
 {
     char path[3 * GROUP_PATH_MAX];
-    uint64_t least = UINT64_MAX;
+    uint64_t lowest = UINT64_MAX;
     for (char *end = group + strlen(group); end != NULL; end = strrchr(group, '/')) {
         *end = 0;
         snprintf(path, sizeof path, "%s%s/%s", mount, group, file);
         uint64_t allowed = read_limit(path);
-        if (allowed < least) least = allowed;
+        if (allowed < lowest) lowest = allowed;
     }
-    return least;
-}
-
-/* Is "memory" one of the controllers in "cpu,memory"? */
-static bool names_memory(const char *controllers)
-{
-    static const char name[] = "memory";
-    const char *at = strstr(controllers, name);
-    if (at == NULL) return false;
-    char behind = at[sizeof name - 1];
-    return (at == controllers || at[-1] == ',') && (behind == 0 || behind == ',');
+    return lowest;
 }
 
 uint64_t memory_limit_bytes(const char *root)
 {
     char path[GROUP_PATH_MAX], line[GROUP_PATH_MAX];
     long pages = sysconf(_SC_PHYS_PAGES), page_size = sysconf(_SC_PAGESIZE);
-    uint64_t least = pages > 0 && page_size > 0 ? (uint64_t)pages * (uint64_t)page_size : UINT64_MAX;
+    uint64_t lowest = pages > 0 && page_size > 0 ? (uint64_t)pages * (uint64_t)page_size : UINT64_MAX;
     snprintf(path, sizeof path, "%s/proc/self/cgroup", root);
     FILE *groups = fopen(path, "r");
     while (groups != NULL && fgets(line, sizeof line, groups) != NULL) {
@@ -63,12 +54,15 @@ uint64_t memory_limit_bytes(const char *root)
         char *group = controllers != NULL ? strchr(controllers + 1, ':') : NULL;
         if (group == NULL) continue;
         *group++ = 0;
-        bool second = controllers[1] == 0;
-        if (!second && !names_memory(controllers + 1)) continue;
-        snprintf(path, sizeof path, "%s/sys/fs/cgroup%s", root, second ? "" : "/memory");
-        uint64_t allowed = groups_allow(path, group, second ? "memory.max" : "memory.limit_in_bytes");
-        if (allowed < least) least = allowed;
+        bool version_2 = controllers[1] == 0;
+        struct slice names = slice_text(controllers + 1); /* such as "cpu,memory" */
+        bool has_memory = version_2;
+        while (names.size > 0) has_memory |= slice_equal(slice_split(&names, ','), slice_text("memory"));
+        if (!has_memory) continue;
+        snprintf(path, sizeof path, "%s/sys/fs/cgroup%s", root, version_2 ? "" : "/memory");
+        uint64_t allowed = lowest_limit(path, group, version_2 ? "memory.max" : "memory.limit_in_bytes");
+        if (allowed < lowest) lowest = allowed;
     }
     if (groups != NULL) fclose(groups);
-    return least != UINT64_MAX ? least : 0;
+    return lowest != UINT64_MAX ? lowest : 0;
 }

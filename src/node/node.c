@@ -1,15 +1,15 @@
 /*
- * A node's life: check the app, open the disk, listen, run the loop, stop.
+ * Runs a node: check the app, open the disk, listen, run the loop, stop.
  *
  * In one turn of the loop, all sockets are read and their requests submitted to the host. At the end of the turn
  * the host proposes them in one step, its answers are passed on, and every connection makes one write call.
  */
-#include "node/memory_limit.h"
 #include "node/internal.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "node/monitor/overview.h"
+#include "node/memory_limit.h"
+#include "node/monitor/monitor.h"
 #include "script/bundle.h"
 #include "script/library.h"
 #include "script/policy.h"
@@ -25,13 +25,11 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define APPLY_SLICE_US 1000
-#define FORMER_BYTES   (4u << 20)
-#define LATER_ROUNDS   4 /* of answers that ask again within one turn */
+#define APPLY_SLICE_US     1000
+#define LAST_ENTRIES_BYTES (4u << 20)
+#define DEFERRED_ROUNDS    4 /* how often deferred calls may submit new requests within one turn */
 
 void __lsan_do_leak_check(void) __attribute__((weak)); /* null unless the program is linked with a leak checker */
-
-/* ---- small things ---- */
 
 static uint64_t random_number(void)
 {
@@ -43,12 +41,7 @@ static uint64_t random_number(void)
     return number;
 }
 
-static void say_doctor(const char *folder)
-{
-    fprintf(stderr, "moonclave: `moonclave repair doctor %s` says what is damaged and what to do\n", folder);
-}
-
-static enum exit_status say(const struct error *error)
+static enum exit_status print_error(const struct error *error)
 {
     struct error shown = *error;
     access_redact(shown.text);
@@ -65,41 +58,25 @@ static bool turn(void *context)
     net_run_deferred(node->net);
     bool more = host_turn(node->host);
     /* A host that has more to do gets its next turn when the messages and writes of this one have left. */
-    for (int i = 0; i < LATER_ROUNDS && net_run_deferred(node->net) && !more; i++) more = host_turn(node->host);
-    disk_committed(node->disk, host_committed(node->host));
+    for (int i = 0; i < DEFERRED_ROUNDS && net_run_deferred(node->net) && !more; i++) more = host_turn(node->host);
+    log_thread_set_committed(node->log_thread, host_committed(node->host));
     if (server_app(node->server)->load_due) app_load(node);
     workers_turn(node->workers, host_ready(node->host) ? host_fence_term(node->host) : 0);
     server_turn(node->server, node->leader_commit);
-    disk_flush(node->disk);
+    log_thread_flush(node->log_thread);
     return more || net_has_deferred(node->net);
-}
-
-void node_later_bytes(struct node *node, void (*run)(void *bytes), uint64_t number, enum error_code code,
-                      struct slice bytes)
-{
-    struct later_bytes *copy = memory_alloc(sizeof *copy + bytes.size);
-    uint8_t *data = (uint8_t *)(copy + 1);
-    if (bytes.size > 0) memcpy(data, bytes.data, bytes.size);
-    *copy = (struct later_bytes){{.run = run, .context = copy}, node, number, code, slice_of(data, bytes.size)};
-    net_defer(node->net, &copy->deferred);
 }
 
 static void woken(void *context)
 {
     struct node *node = context;
-    if (node->files == NULL) return;
-    files_gather(node->files);
-    disk_collect(node->disk);
-    files_report(node->files);
+    if (node->snapshot_thread == NULL) return;
+    snapshot_thread_gather(node->snapshot_thread);
+    log_thread_collect(node->log_thread);
+    snapshot_thread_report(node->snapshot_thread);
 }
 
-void node_settings(void *context, const struct settings *settings)
-{
-    struct node *node = context;
-    node->own->settings = *settings;
-}
-
-/* ---- the end ---- */
+/* ---- stopping ---- */
 
 static void stop_overdue(uv_timer_t *timer)
 {
@@ -107,12 +84,10 @@ static void stop_overdue(uv_timer_t *timer)
     log_write(LOG_LEVEL_WARN, "node", "requests are still under way after %" PRIu64 " ms (stop_timeout_ms): stops now",
               node->options->settings.stop_timeout_ms);
     node->status = EXIT_FAILED;
-    node->stopped = true;
-    workers_stop(node->workers);
-    net_request_turn(node->net);
+    ports_stopped(node);
 }
 
-/* Gracefully; at once when it is called again. */
+/* Begins a graceful stop. A second call ends the process at once. */
 static void node_stop(struct node *node, const char *why)
 {
     if (node->stopping) {
@@ -123,7 +98,7 @@ static void node_stop(struct node *node, const char *why)
     log_write(LOG_LEVEL_INFO, "node", "%s", why);
     listener_stop_accepting(node);
     server_stop(node->server);
-    files_hurry(node->files);
+    snapshot_thread_unthrottle(node->snapshot_thread);
     host_stop(node->host);
     uv_timer_start(&node->stop_timer, stop_overdue, node->options->settings.stop_timeout_ms, 0);
     net_request_turn(node->net);
@@ -134,14 +109,14 @@ static void signalled(uv_signal_t *handle, int number)
     node_stop(handle->data, number == SIGINT ? "interrupted" : "told to stop");
 }
 
-static void input_room(uv_handle_t *handle, size_t wanted, uv_buf_t *room)
+static void alloc_stdin(uv_handle_t *handle, size_t wanted, uv_buf_t *memory)
 {
     static char ignored[256];
     (void)handle, (void)wanted;
-    *room = uv_buf_init(ignored, sizeof ignored);
+    *memory = uv_buf_init(ignored, sizeof ignored);
 }
 
-static void input_came(uv_stream_t *stream, ssize_t count, const uv_buf_t *bytes)
+static void stdin_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *bytes)
 {
     (void)bytes;
     if (count >= 0) return;
@@ -149,7 +124,7 @@ static void input_came(uv_stream_t *stream, ssize_t count, const uv_buf_t *bytes
     node_stop(stream->data, "its standard input has ended");
 }
 
-static void watch(struct node *node)
+static void watch_signals(struct node *node)
 {
     static const int numbers[] = {SIGTERM, SIGINT};
     uv_timer_init(&node->loop, &node->timer);
@@ -165,34 +140,26 @@ static void watch(struct node *node)
     uv_pipe_init(&node->loop, &node->standard_input, 0);
     node->standard_input.data = node;
     if (uv_pipe_open(&node->standard_input, STDIN_FILENO) == 0)
-        uv_read_start((uv_stream_t *)&node->standard_input, input_room, input_came);
+        uv_read_start((uv_stream_t *)&node->standard_input, alloc_stdin, stdin_read);
 }
 
-void node_fatal(void *context, const struct error *error)
-{
-    const struct node *node = context;
-    log_write(LOG_LEVEL_ERROR, "node", "%s: stops at once: %s", node->options->id, error->text);
-    if (error->code == ERROR_CORRUPT) say_doctor(node->options->data);
-    _exit((int)exit_status_of(error->code == ERROR_OK ? ERROR_INTERNAL : error->code));
-}
+/* ---- starting ---- */
 
-/* ---- from the disk outwards ---- */
-
-/* The last entries of the log, or only the newest of them if they are too large. */
-static enum error_code read_former(struct node *node, struct error *error)
+/* Reads the last entries of the log, or only the newest of them if they are too large. */
+static enum error_code read_last_entries(struct node *node, struct error *error)
 {
     raft_index last = store_durable(node->store)->last_index;
     for (raft_index count = last < HOST_LAST_COMMANDS ? last : HOST_LAST_COMMANDS; count > 0; count /= 2) {
         raft_index first = last - count + 1, base = store_durable(node->store)->base.index;
         if (first <= base) first = base + 1;
-        enum error_code code = store_read(node->store, first, last, FORMER_BYTES, &node->former, error);
-        if (code != ERROR_OK || first + node->former.count == last + 1) return code;
-        store_entries_free(&node->former);
+        enum error_code code = store_read(node->store, first, last, LAST_ENTRIES_BYTES, &node->last_entries, error);
+        if (code != ERROR_OK || first + node->last_entries.count == last + 1) return code;
+        store_entries_free(&node->last_entries);
     }
     return ERROR_OK;
 }
 
-static void tell_start(struct node *node)
+static void emit_started(struct node *node)
 {
     const struct node_options *options = node->options;
     struct buffer data = {0};
@@ -208,7 +175,7 @@ static void tell_start(struct node *node)
 static struct host *make_host(struct node *node, struct slice bundle)
 {
     const struct node_options *options = node->options;
-    const struct host_options host_options = {
+    struct host_options host_options = {
         .identity = *store_identity(node->store),
         .first_configuration = store_first_configuration(node->store),
         .address = options->advertise,
@@ -219,7 +186,7 @@ static struct host *make_host(struct node *node, struct slice bundle)
         .labels = options->labels,
         .bundle = bundle,
         .config = options->config,
-        .platform = platform_own(),
+        .platform = {.version = MOONCLAVE_VERSION},
         .memory_bytes = memory_limit_bytes(""),
         .seed = random_number(),
         .crash_marker = crash_marker_open(node),
@@ -228,15 +195,15 @@ static struct host *make_host(struct node *node, struct slice bundle)
         .apply_slice_us = APPLY_SLICE_US,
         .sources = &options->sources,
     };
-    struct host_ports ports;
+    snprintf(host_options.platform.lua, sizeof host_options.platform.lua, "%s", library_lua_release());
+    const struct host_ports ports = ports_for_host(node);
     struct machine machine;
-    ports_fill(node, &ports);
     fsm_machine(node->fsm, &machine);
     return host_new(&host_options, &options->settings, &ports, &machine);
 }
 
-/* Connections first: they cancel their requests. The disk before the host, whose entries it reads. The snapshots'
- * thread before the disk thread, to which it hands steps on. */
+/* The order matters. Connections close first, because they cancel their requests in the host. The snapshot thread stops
+ * before the log thread, to which it passes steps. The log thread stops before the host, whose entries it reads. */
 static void close_all(struct node *node)
 {
     server_close(node->server);
@@ -244,16 +211,15 @@ static void close_all(struct node *node)
     app_close(node);
     peers_close(node);
     overview_close(node);
-    files_stop(node->files);
-    disk_stop(node->disk);
+    snapshot_thread_stop(node->snapshot_thread);
+    log_thread_stop(node->log_thread);
     host_free(node->host);
-    files_free(node->files);
-    disk_free(node->disk);
+    snapshot_thread_free(node->snapshot_thread);
+    log_thread_free(node->log_thread);
     if (__lsan_do_leak_check != NULL) fsm_free(node->fsm); /* a large state takes seconds, and the process ends */
     divergence_dump_wait(node);
     crash_marker_close(node);
-    net_run_deferred(node->net); /* answers without an owner: they free themselves */
-    memory_free(node->door);
+    net_run_deferred(node->net); /* the remaining calls only free their memory */
     uv_close((uv_handle_t *)&node->timer, NULL);
     uv_close((uv_handle_t *)&node->stop_timer, NULL);
     for (size_t i = 0; i < sizeof node->signals / sizeof *node->signals; i++)
@@ -263,21 +229,17 @@ static void close_all(struct node *node)
 
 static enum exit_status serve(struct node *node, struct slice bundle)
 {
-    struct disk_events events = ports_disk_events;
-    struct files_events files_events = ports_files_events;
     struct error error;
-    events.context = files_events.context = node;
     node->started_ms = net_turn_ms(node->net);
     overview_open(node);
     peers_open(node);
     app_open(node);
-    tell_start(node);
+    emit_started(node);
     node->host = make_host(node, bundle);
-    node->disk = disk_start(node->store, &events, net_wake, node->net);
-    node->files = files_start(node->store, node->disk, node->options->data, &files_events, net_wake, node->net);
+    ports_start_threads(node);
     enum error_code code = server_start(node->server, node->host, &error);
     if (code == ERROR_OK) code = listener_open(node, &error);
-    watch(node);
+    watch_signals(node);
     if (code == ERROR_OK) {
         const struct node_options *options = node->options;
         log_write(LOG_LEVEL_INFO, "node", "%s: moonclave %s, nodes and RPC on %s, HTTP on %s, data in %s", options->id,
@@ -292,7 +254,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
         workers_wait(node->workers);
         log_write(LOG_LEVEL_INFO, "node", "%s: stopped", options->id);
     } else {
-        node->status = say(&error);
+        node->status = print_error(&error);
     }
     close_all(node);
     return node->status;
@@ -302,7 +264,7 @@ static enum exit_status run(struct node *node, struct slice bundle)
 {
     const struct net_hooks hooks = {.context = node, .turn = turn, .woken = woken};
     if (uv_loop_init(&node->loop) != 0)
-        return say(&(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be created"});
+        return print_error(&(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be created"});
     node->net = net_new(&node->loop, &hooks);
     enum exit_status status = serve(node, bundle);
     net_close(node->net);
@@ -311,6 +273,8 @@ static enum exit_status run(struct node *node, struct slice bundle)
     int busy = uv_loop_close(&node->loop);
     assert(busy == 0);
     server_free(node->server);
+    memory_free(node->listeners);
+    memory_free(node->overview);
     return status;
 }
 
@@ -323,34 +287,13 @@ static enum exit_status open_and_run(struct node *node, struct slice bundle)
                                           .trailing_entries = node->options->settings.trailing_entries};
     struct error error;
     enum error_code code = store_open(&options, &node->store, &error);
-    if (code == ERROR_OK) code = read_former(node, &error);
+    if (code == ERROR_OK) code = read_last_entries(node, &error);
     node->exposed = store_is_exposed(options.folder);
-    enum exit_status status = code == ERROR_OK ? run(node, bundle) : say(&error);
-    if (code == ERROR_CORRUPT) say_doctor(node->options->data);
-    store_entries_free(&node->former);
+    enum exit_status status = code == ERROR_OK ? run(node, bundle) : print_error(&error);
+    if (code == ERROR_CORRUPT) node_suggest_doctor(node);
+    store_entries_free(&node->last_entries);
     store_close(node->store);
     return status;
-}
-
-/* ---- one run ---- */
-
-enum exit_status exit_status_of(enum error_code code)
-{
-    switch (code) {
-    case ERROR_OK: return EXIT_DONE;
-    case ERROR_USAGE: return EXIT_USAGE;
-    case ERROR_IO: return EXIT_IO;
-    case ERROR_CORRUPT:
-    case ERROR_INTERNAL: return EXIT_INTERNAL;
-    default: return EXIT_FAILED;
-    }
-}
-
-static void open_log(const struct node_options *options)
-{
-    if (options->log_level != NULL) (void)log_level_from_name(options->log_level, &log_threshold);
-    log_node = options->id;
-    log_as_json = options->log_json;
 }
 
 static enum error_code find_api_user(struct node *node, struct error *error)
@@ -368,12 +311,14 @@ static enum error_code find_api_user(struct node *node, struct error *error)
 
 enum exit_status node_run(const struct node_options *options)
 {
-    umask(077); /* the data is for nobody else on this machine */
+    umask(077); /* other users of this machine must not read the data */
     struct node_options own = *options;
-    struct node node = {.options = &own, .own = &own};
+    struct node node = {.options = &own};
     struct buffer bundle = {0};
     struct error error;
-    open_log(options);
+    if (options->log_level != NULL) (void)log_level_from_name(options->log_level, &log_threshold);
+    log_node = options->id;
+    log_as_json = options->log_json;
     enum error_code code = write_guards_verify(&error);
     if (code == ERROR_OK) code = find_api_user(&node, &error);
     if (code == ERROR_OK && options->app != NULL) {
@@ -385,7 +330,7 @@ enum exit_status node_run(const struct node_options *options)
             if (code != ERROR_OK) error_set(&error, code, "%s: %s", options->app, reason.text);
         }
     }
-    enum exit_status status = code == ERROR_OK ? open_and_run(&node, buffer_slice(&bundle)) : say(&error);
+    enum exit_status status = code == ERROR_OK ? open_and_run(&node, buffer_slice(&bundle)) : print_error(&error);
     buffer_deinit(&bundle);
     return status;
 }

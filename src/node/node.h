@@ -20,7 +20,7 @@ enum exit_status {
     EXIT_IO = 74,       /* the disk failed: the node stopped at once */
 };
 
-enum exit_status exit_status_of(enum error_code code);
+enum exit_status exit_status_of(enum error_code code); /* for a process that ends with this error */
 
 #define NODE_LIST_MAX 64
 struct node_list {
@@ -33,7 +33,7 @@ struct node_options {
     const char *address;     /* host:port to listen on, for nodes and RPC clients */
     const char *advertise;   /* host:port that others are told */
     struct node_list peers;  /* every first member, this one included */
-    struct node_list join;   /* members, for a blank node that is to join */
+    struct node_list join;   /* members, for an uninitialized node that is to join */
     struct slice labels;     /* with join: one msgpack map; empty: none */
     const char *http;        /* host:port; null: no HTTP */
     const char *redis;       /* host:port; null: no Redis port */
@@ -43,10 +43,10 @@ struct node_options {
     const char *app;         /* a folder or a .lua file; null: none here */
     struct slice config;     /* the app's: one msgpack value */
     struct settings settings;
-    struct setting_sources sources; /* where each comes from */
+    struct setting_sources sources; /* where each setting comes from */
     const char *tls_cert, *tls_key; /* of the HTTP and Redis ports; null: they do not speak TLS */
-    struct node_list origins;       /* of web pages that may ask: "https://shop.example" */
-    bool insecure;                  /* ... although other machines can reach it: said in the log and by `health` */
+    struct node_list origins;       /* of web pages that may send requests: "https://shop.example" */
+    bool insecure;                  /* no secret, although other machines can reach the node */
     const char *log_level;          /* null: info */
     bool log_json;                  /* log lines are JSON objects */
     bool stop_with_stdin;           /* the end of standard input is a request to stop */

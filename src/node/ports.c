@@ -1,5 +1,5 @@
 /* The ports of the host and of the server: they pass on what those ask for. Nothing here calls the host back. */
-#include "node/monitor/overview.h"
+#include "node/monitor/monitor.h"
 
 #include <inttypes.h>
 
@@ -19,22 +19,22 @@ static uint64_t wall_ms(void *context)
 
 static void persist(void *context, const struct raft_persist *write)
 {
-    disk_persist(((struct node *)context)->disk, write);
+    log_thread_persist(((struct node *)context)->log_thread, write);
 }
 
 static void bootstrap(void *context, struct slice configuration, uint64_t cluster)
 {
-    disk_bootstrap(((struct node *)context)->disk, configuration, cluster);
+    log_thread_bootstrap(((struct node *)context)->log_thread, configuration, cluster);
 }
 
 static void log_read(void *context, uint64_t token, raft_index first, raft_index last, size_t max_bytes)
 {
-    disk_read(((struct node *)context)->disk, token, first, last, max_bytes);
+    log_thread_read(((struct node *)context)->log_thread, token, first, last, max_bytes);
 }
 
 static void snapshot(void *context, const struct host_snapshot_job *job)
 {
-    files_give(((struct node *)context)->files, job);
+    snapshot_thread_submit(((struct node *)context)->snapshot_thread, job);
 }
 
 /* ---- time ---- */
@@ -43,7 +43,7 @@ static void timer_fired(uv_timer_t *handle);
 
 /*
  * The host changes its deadline at nearly every step, mostly to a later time. The timer is set again only for an
- * earlier one: when it fires too early, it just waits on.
+ * earlier one: when it fires too early, it is set again.
  */
 static void arm(struct node *node)
 {
@@ -72,7 +72,7 @@ static void timer_fired(uv_timer_t *handle)
     arm(node);
 }
 
-/* ---- answers and news ---- */
+/* ---- replies and notifications ---- */
 
 static void reply(void *context, uint64_t request_id, const struct reply *answer)
 {
@@ -93,7 +93,7 @@ static void role(void *context, enum raft_role now, raft_term term, const struct
               raft_id_none(leader) ? "no leader known" : "the leader is ", leader->text);
 }
 
-/* Loading runs the app's own code, which may ask the host: done at the end of the turn. */
+/* The scripts are loaded at the end of the turn, because the app's code may call the host. */
 static void loaded(void *context, struct slice bundle, struct slice config)
 {
     struct node *node = context;
@@ -101,12 +101,17 @@ static void loaded(void *context, struct slice bundle, struct slice config)
     net_request_turn(node->net);
 }
 
-static void stopped(void *context)
+void ports_stopped(void *context)
 {
     struct node *node = context;
     node->stopped = true;
     workers_stop(node->workers);
     net_request_turn(node->net);
+}
+
+static void set_settings(void *context, const struct settings *settings)
+{
+    ((struct node *)context)->options->settings = *settings;
 }
 
 static void log_line(void *context, enum log_level level, const char *text)
@@ -115,9 +120,9 @@ static void log_line(void *context, enum log_level level, const char *text)
     log_write(level, "host", "%s", text);
 }
 
-void ports_fill(struct node *node, struct host_ports *ports)
+struct host_ports ports_for_host(struct node *node)
 {
-    *ports = (struct host_ports){
+    return (struct host_ports){
         .context = node,
         .now_us = now_us,
         .wall_ms = wall_ms,
@@ -130,7 +135,7 @@ void ports_fill(struct node *node, struct host_ports *ports)
         .forward_reply = peers_forward_reply,
         .send_clock_request = peers_send_clock_request,
         .send_state_note = peers_send_state_note,
-        .peers = peers_want,
+        .peers = peers_set,
         .applying = crash_marker_set,
         .store_consistency = divergence_marker_write,
         .dump_divergence = divergence_dump_begin,
@@ -138,9 +143,9 @@ void ports_fill(struct node *node, struct host_ports *ports)
         .reply = reply,
         .role = role,
         .loaded = loaded,
-        .settings = node_settings,
+        .settings = set_settings,
         .policy = policy_ask,
-        .stopped = stopped,
+        .stopped = ports_stopped,
         .fatal = node_fatal,
         .log = log_line,
         .event = event,
@@ -152,7 +157,7 @@ void ports_fill(struct node *node, struct host_ports *ports)
 static bool last_commands(void *context, struct buffer *out)
 {
     struct node *node = context;
-    host_last_commands(node->host, node->former.entries, node->former.count, out);
+    host_last_commands(node->host, node->last_entries.entries, node->last_entries.count, out);
     return true;
 }
 
@@ -160,9 +165,9 @@ struct server_ports ports_for_server(struct node *node)
 {
     return (struct server_ports){
         .context = node,
-        .status = tell_status,
-        .health = tell_health,
-        .metrics = tell_metrics,
+        .status = status_write,
+        .health = health_write,
+        .metrics = metrics_write,
         .last_commands = last_commands,
         .overview = overview_begin,
         .backup_begin = backup_begin,
@@ -172,11 +177,11 @@ struct server_ports ports_for_server(struct node *node)
         .send_frame = peers_send_frame,
         .is_connected = peers_connected,
         .renew_peers = peers_renew,
-        .drop_peers = peers_dismiss,
+        .drop_peers = peers_close_revoked,
     };
 }
 
-/* ---- what the disk reports ---- */
+/* ---- what the two threads report ---- */
 
 static void persisted(void *context, uint64_t sequence, enum error_code code, const struct error *error)
 {
@@ -187,7 +192,7 @@ static void bootstrapped(void *context, enum error_code code, const struct error
 {
     struct node *node = context;
     host_bootstrapped(node->host, code, error);
-    if (code == ERROR_OK) peers_hello_again(node); /* it belongs to a cluster now */
+    if (code == ERROR_OK) peers_resend_hello(node); /* the hello names a cluster now */
 }
 
 static void log_was_read(void *context, uint64_t token, const struct raft_entry *entries, size_t count,
@@ -195,15 +200,6 @@ static void log_was_read(void *context, uint64_t token, const struct raft_entry 
 {
     host_log_read(((struct node *)context)->host, token, entries, count, code, error);
 }
-
-const struct disk_events ports_disk_events = {
-    .persisted = persisted,
-    .bootstrapped = bootstrapped,
-    .log_read = log_was_read,
-    .failed = node_fatal,
-};
-
-/* ---- what the snapshots' thread reports ---- */
 
 static void snapshot_done(void *context, const struct host_snapshot_report *report)
 {
@@ -215,7 +211,11 @@ static void snapshot_done(void *context, const struct host_snapshot_report *repo
     blob_unref(report->bytes.blob); /* the callee takes a reference if it keeps the bytes */
 }
 
-const struct files_events ports_files_events = {
-    .done = snapshot_done,
-    .failed = node_fatal,
-};
+void ports_start_threads(struct node *node)
+{
+    const struct log_thread_events log = {node, persisted, bootstrapped, log_was_read, node_fatal};
+    const struct snapshot_thread_events snapshots = {node, snapshot_done, node_fatal};
+    node->log_thread = log_thread_start(node->store, &log, net_wake, node->net);
+    node->snapshot_thread =
+        snapshot_thread_start(node->store, node->log_thread, node->options->data, &snapshots, net_wake, node->net);
+}

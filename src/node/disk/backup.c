@@ -1,9 +1,9 @@
 /*
- * Backups for clients. The host takes a snapshot; its file is pinned, and the snapshots' thread reads it piece by
+ * Backups for clients. The host takes a snapshot; its file is pinned, and the snapshot thread reads it piece by
  * piece, whenever the client asks for the next one. What the client gets are a backup's bytes
  * (store/snapshot/backup.h). Commands and later snapshots do not wait for a backup.
  *
- * The history (history.h) is read in the same way: the base's bytes, then the encoded entries up to the last one
+ * The history (retention.h) is read in the same way: the base's bytes, then the encoded entries up to the last one
  * applied. It takes no snapshot and pins nothing, so a slow client cannot make the log grow.
  */
 #include "node/internal.h"
@@ -15,16 +15,16 @@
 
 #include <assert.h>
 
-#define BACKUPS_MAX 2                   /* of a node at once: each keeps a snapshot */
+#define BACKUPS_MAX 2                   /* open at once; each pins a snapshot */
 #define PIECE_BYTES (4 * BACKUP_BLOCK)  /* of one read */
-#define IDLE_MS     60000               /* a backup that is not read for this long makes room for another */
-#define OWN_TOKEN   (UINT64_C(1) << 62) /* the host's tokens have the bit above it, the core's neither */
+#define IDLE_MS     60000               /* a backup that is not read for this long may be closed for another */
+#define OWN_TOKEN   (UINT64_C(1) << 62) /* marks reads for backups; the host uses bit 63, the core neither */
 
 enum stage { WAITING, READY, READING, DONE, FAILED };
 
 struct backup {
     struct node *node;
-    struct backup *next;
+    LIST_ENTRY(backup) link;
     backup_answer *answer;
     void *context;
     struct pending_list pending;
@@ -33,26 +33,26 @@ struct backup {
     raft_index index;
     raft_index entry, last; /* of a history: the entries still to be read; entry 0: the base is not known yet */
     uint64_t token;         /* of the read under way */
-    uint64_t quiet_since_ms;
+    uint64_t idle_since_ms;
     struct backup_writer writer;
-    struct buffer bytes; /* written, and not given to the client: the head, at first */
+    struct buffer bytes; /* not yet sent to the client; begins with the head */
 };
 
-static void enter(struct backup *backup, enum stage stage)
+static void set_stage(struct backup *backup, enum stage stage)
 {
     backup->stage = stage;
-    backup->quiet_since_ms = net_turn_ms(backup->node->net);
+    backup->idle_since_ms = net_turn_ms(backup->node->net);
     if (stage < DONE || !backup->pinned) return;
-    files_unpin(backup->node->files, backup->index);
+    snapshot_thread_unpin(backup->node->snapshot_thread, backup->index);
     backup->pinned = false;
 }
 
-static bool has_room(struct node *node)
+static bool can_open_another(struct node *node)
 {
     uint64_t now_ms = net_turn_ms(node->net);
     size_t count = 0;
-    for (struct backup *at = node->backups; at != NULL; at = at->next) {
-        if (at->stage == READY && now_ms - at->quiet_since_ms > IDLE_MS) enter(at, FAILED);
+    for (struct backup *at = LIST_FIRST(&node->backups); at != NULL; at = LIST_NEXT(at, link)) {
+        if (at->stage == READY && now_ms - at->idle_since_ms > IDLE_MS) set_stage(at, FAILED);
         count += at->stage < DONE;
     }
     return count < BACKUPS_MAX;
@@ -70,19 +70,15 @@ struct backup *backup_begin(void *owner, const struct request *options, backup_a
                             struct error *error)
 {
     struct node *node = owner;
-    if (!has_room(node)) {
+    if (!can_open_another(node)) {
         error_set(error, ERROR_OVERLOADED, "two backups of this node are being made already: try again later");
         return NULL;
     }
     struct backup *backup = memory_zero(1, sizeof *backup);
-    backup->node = node;
-    backup->answer = answer;
-    backup->context = context;
-    backup->next = node->backups;
-    node->backups = backup;
-    backup->history = options == NULL;
+    *backup = (struct backup){.node = node, .answer = answer, .context = context, .history = options == NULL};
+    LIST_INSERT_HEAD(&node->backups, backup, link);
     if (backup->history) {
-        files_read_base(node->files, begin_read(backup));
+        snapshot_thread_read_base(node->snapshot_thread, begin_read(backup));
         return backup;
     }
     struct buffer body = {0};
@@ -101,11 +97,9 @@ struct backup *backup_begin(void *owner, const struct request *options, backup_a
 void backup_end(struct backup *backup)
 {
     if (backup == NULL) return;
-    struct backup **at = &backup->node->backups;
     pending_cancel_all(backup->node->server, &backup->pending);
-    while (*at != backup) at = &(*at)->next;
-    *at = backup->next;
-    enter(backup, DONE);
+    LIST_REMOVE(backup, link);
+    set_stage(backup, DONE);
     buffer_deinit(&backup->bytes);
     memory_free(backup);
 }
@@ -120,12 +114,9 @@ bool backup_is_busy(const struct backup *backup)
 static bool read_number(struct slice body, const char *key, uint64_t *number)
 {
     struct slice value;
-    int64_t integer;
     if (!mp_map_get(body, key, &value)) return false;
     struct mp_reader reader = mp_reader_of(value);
-    bool read = mp_read_integer(&reader, &integer);
-    *number = (uint64_t)integer;
-    return read;
+    return mp_read_integer(&reader, (int64_t *)number);
 }
 
 static bool read_head(struct slice body, struct backup_head *head)
@@ -136,37 +127,36 @@ static bool read_head(struct slice body, struct backup_head *head)
            read_number(body, "time_ms", &head->time_ms);
 }
 
-/* Called from within the host. The snapshot is the newest: only jobs given to its thread from now on can delete it. */
+/* Called from within the host. The snapshot is the newest: only jobs submitted from now on can delete it. */
 static void snapshot_taken(const struct pending *pending, const struct reply *reply)
 {
     struct backup *backup = pending->owner;
     struct backup_head head = {0};
     struct buffer body = {0};
     if (reply->code != ERROR_OK) {
-        enter(backup, FAILED);
+        set_stage(backup, FAILED);
         backup->answer(backup->context, reply);
         return;
     }
-    bool sound = read_head(reply->body, &head);
-    assert(sound);
-    (void)sound;
+    bool valid = read_head(reply->body, &head);
+    assert(valid);
     backup->index = head.meta.index;
     backup->pinned = true;
-    files_pin(backup->node->files, backup->index);
+    snapshot_thread_pin(backup->node->snapshot_thread, backup->index);
     backup_write_begin(&backup->writer, &head, &backup->bytes);
     struct mp_map map = mp_map_begin(&body);
     mp_put_u64(&map, "bytes", backup_file_size(&head));
     mp_put_hex(&map, "checksum", head.checksum);
     mp_put_u64(&map, "index", backup->index);
-    enter(backup, READY);
+    set_stage(backup, READY);
     backup->answer(backup->context, &(struct reply){ERROR_OK, buffer_slice(&body)});
     buffer_deinit(&body);
 }
 
-/* ---- its pieces ---- */
+/* ---- the pieces after the head ---- */
 
 /* Answers with all bytes that are written, or with an error where `failure` is not null. */
-static void give(struct backup *backup, enum stage next, enum error_code code, const char *failure)
+static void answer_bytes(struct backup *backup, enum stage next, enum error_code code, const char *failure)
 {
     struct buffer body = {0};
     if (code == ERROR_OK)
@@ -174,7 +164,7 @@ static void give(struct backup *backup, enum stage next, enum error_code code, c
     else
         reply_write_error(&body, code, failure);
     buffer_deinit(&backup->bytes);
-    enter(backup, next);
+    set_stage(backup, next);
     backup->answer(backup->context, &(struct reply){code, buffer_slice(&body)});
     buffer_deinit(&body);
 }
@@ -184,23 +174,18 @@ void backup_next(struct backup *backup)
 {
     struct node *node = backup->node;
     assert(!backup_is_busy(backup));
-    if (backup->stage == DONE) {
-        give(backup, DONE, ERROR_OK, NULL);
-        return;
-    }
-    if (backup->stage == FAILED) {
-        give(backup, FAILED, ERROR_UNAVAILABLE, "this backup has failed: open another one");
-        return;
-    }
-    if (backup->history && backup->writer.offset == backup->writer.size) {
-        files_read_log(node->files, begin_read(backup), backup->entry, backup->last, PIECE_BYTES);
-        return;
-    }
-    files_give(node->files, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ,
-                                                        .token = begin_read(backup),
-                                                        .meta = {.index = backup->index},
-                                                        .offset = backup->writer.offset,
-                                                        .max_bytes = PIECE_BYTES});
+    if (backup->stage == DONE)
+        answer_bytes(backup, DONE, ERROR_OK, NULL);
+    else if (backup->stage == FAILED)
+        answer_bytes(backup, FAILED, ERROR_UNAVAILABLE, "this backup has failed: open another one");
+    else if (backup->history && backup->writer.offset == backup->writer.size)
+        snapshot_thread_read_log(node->snapshot_thread, begin_read(backup), backup->entry, backup->last, PIECE_BYTES);
+    else
+        snapshot_thread_submit(node->snapshot_thread, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ,
+                                                                                  .token = begin_read(backup),
+                                                                                  .meta = {.index = backup->index},
+                                                                                  .offset = backup->writer.offset,
+                                                                                  .max_bytes = PIECE_BYTES});
 }
 
 static void open_history(struct backup *backup, struct slice meta)
@@ -210,7 +195,7 @@ static void open_history(struct backup *backup, struct slice meta)
     struct buffer body = {0};
     if (meta.size > 0) raft_snapshot_meta_decode(meta, &base, NULL);
     if (applied.index == 0 || applied.index < base.index) {
-        give(backup, FAILED, ERROR_UNAVAILABLE, "this node has not loaded its state yet: try again later");
+        answer_bytes(backup, FAILED, ERROR_UNAVAILABLE, "this node has not loaded its state yet: try again later");
         return;
     }
     backup->index = base.index;
@@ -223,7 +208,7 @@ static void open_history(struct backup *backup, struct slice meta)
     mp_write_string(mp_put(&map, "meta"), meta);
     mp_put_u64(&map, "size", base.size);
     mp_put_hex(&map, "state_hash", applied.state_hash);
-    enter(backup, READY);
+    set_stage(backup, READY);
     backup->answer(backup->context, &(struct reply){ERROR_OK, buffer_slice(&body)});
     buffer_deinit(&body);
 }
@@ -232,7 +217,7 @@ static void history_read(struct backup *backup, const struct host_snapshot_repor
 {
     struct backup_writer *base = &backup->writer;
     if (report->code != ERROR_OK) {
-        give(backup, FAILED, ERROR_NOT_FOUND, "the node has dropped this history while it was read: try again");
+        answer_bytes(backup, FAILED, ERROR_NOT_FOUND, "the node has dropped this history while it was read: try again");
     } else if (backup->entry == 0) {
         open_history(backup, report->bytes.bytes);
     } else {
@@ -241,7 +226,7 @@ static void history_read(struct backup *backup, const struct host_snapshot_repor
             base->offset += backup->bytes.size;
         else
             backup->entry = report->offset;
-        give(backup, base->offset == base->size && backup->entry > backup->last ? DONE : READY, ERROR_OK, NULL);
+        answer_bytes(backup, base->offset == base->size && backup->entry > backup->last ? DONE : READY, ERROR_OK, NULL);
     }
 }
 
@@ -253,17 +238,18 @@ bool backups_own(uint64_t token)
 /* Reads of a backup that was ended meanwhile are ignored. */
 void backups_read(struct node *node, const struct host_snapshot_report *report)
 {
-    struct backup *backup = node->backups;
-    while (backup != NULL && (backup->stage != READING || backup->token != report->token)) backup = backup->next;
+    struct backup *backup = LIST_FIRST(&node->backups);
+    while (backup != NULL && (backup->stage != READING || backup->token != report->token))
+        backup = LIST_NEXT(backup, link);
     if (backup == NULL) return;
     if (backup->history) {
         history_read(backup, report);
         return;
     }
     if (report->code != ERROR_OK) {
-        give(backup, FAILED, report->code, report->error->text);
+        answer_bytes(backup, FAILED, report->code, report->error->text);
         return;
     }
     backup_write(&backup->writer, report->bytes.bytes, &backup->bytes);
-    give(backup, backup->writer.offset == backup->writer.size ? DONE : READY, ERROR_OK, NULL);
+    answer_bytes(backup, backup->writer.offset == backup->writer.size ? DONE : READY, ERROR_OK, NULL);
 }

@@ -1,12 +1,12 @@
 /*
  * What a node keeps in its data folder about a state that differed (host/replica/divergence.h):
  *
- *   disputed, diverged         empty: the consistency, for the next process
+ *   disputed, diverged             an empty marker file, so that the next process knows the state's consistency
  *   divergence-first.backup        the wrong state, as a backup; stays until an operator deletes it
  *   divergence-first.json          the last commands in the log when the difference was found
- *   divergence-last.backup, .json  the same for the newest of the later differences
+ *   divergence-last.backup, .json  the state and the commands of the newest later divergence
  *
- * A thread writes the evidence, because it may be large. The repair does not depend on it.
+ * A thread writes the dump, because it may be large. The repair does not depend on it.
  */
 #include "node/internal.h"
 
@@ -21,7 +21,7 @@
 #include <string.h>
 #include <unistd.h>
 
-struct evidence {
+struct divergence_dump {
     uv_thread_t thread;
     const char *folder, *name;
     struct backup_writer writer;
@@ -49,7 +49,7 @@ static bool sync_path(const char *path, int flags)
     return synced;
 }
 
-/* A mark that outlives its deletion only costs another comparison or repair. */
+/* A marker that outlives its deletion only costs another comparison or repair. */
 void divergence_marker_write(void *context, enum host_consistency consistency)
 {
     const char *folder = ((struct node *)context)->options->data;
@@ -68,10 +68,10 @@ void divergence_marker_write(void *context, enum host_consistency consistency)
 }
 
 /* Writes `out`, then `state` as the blocks of a backup. */
-static void write_file(struct evidence *evidence, const char *ending, struct buffer *out, struct slice state)
+static void write_file(struct divergence_dump *dump, const char *ending, struct buffer *out, struct slice state)
 {
     char path[PATH_MAX];
-    path_in(path, evidence->folder, evidence->name, ending);
+    path_in(path, dump->folder, dump->name, ending);
     int file = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     bool written = file >= 0;
     for (size_t at = 0; written && out->size > 0; at += BACKUP_BLOCK) {
@@ -79,7 +79,7 @@ static void write_file(struct evidence *evidence, const char *ending, struct buf
         buffer_clear(out);
         if (at >= state.size) break;
         size_t size = state.size - at < BACKUP_BLOCK ? state.size - at : BACKUP_BLOCK;
-        backup_write(&evidence->writer, slice_of(state.data + at, size), out);
+        backup_write(&dump->writer, slice_of(state.data + at, size), out);
     }
     if (written && fsync(file) == 0) {
         log_write(LOG_LEVEL_INFO, "node", "evidence of the divergence is in %s", path);
@@ -93,18 +93,18 @@ static void write_file(struct evidence *evidence, const char *ending, struct buf
 
 static void write_files(void *context)
 {
-    struct evidence *evidence = context;
-    if (evidence->commands.size == 0) buffer_append_slice(&evidence->commands, slice_text("[]"));
-    write_file(evidence, ".json", &evidence->commands, (struct slice){0});
-    write_file(evidence, ".backup", &evidence->out, buffer_slice(&evidence->state));
-    buffer_deinit(&evidence->state);
+    struct divergence_dump *dump = context;
+    if (dump->commands.size == 0) buffer_append_slice(&dump->commands, slice_text("[]"));
+    write_file(dump, ".json", &dump->commands, (struct slice){0});
+    write_file(dump, ".backup", &dump->out, buffer_slice(&dump->state));
+    buffer_deinit(&dump->state);
 }
 
 void divergence_dump_wait(struct node *node)
 {
-    if (node->evidence != NULL) uv_thread_join(&node->evidence->thread);
-    memory_free(node->evidence);
-    node->evidence = NULL;
+    if (node->dump != NULL) uv_thread_join(&node->dump->thread);
+    memory_free(node->dump);
+    node->dump = NULL;
 }
 
 void divergence_dump_begin(void *context, const struct host_divergence_dump *given)
@@ -114,18 +114,18 @@ void divergence_dump_begin(void *context, const struct host_divergence_dump *giv
     struct error error;
     struct backup_head head = {given->cluster, given->time_ms, given->app_hash, 0, given->meta};
     divergence_dump_wait(node);
-    struct evidence *evidence = memory_zero(1, sizeof *evidence);
-    evidence->folder = node->options->data;
-    bool first = access(path_in(path, evidence->folder, "divergence-first", ".backup"), F_OK) != 0;
-    evidence->name = first ? "divergence-first" : "divergence-last";
-    evidence->state = *given->state;
+    struct divergence_dump *dump = memory_zero(1, sizeof *dump);
+    dump->folder = node->options->data;
+    bool first = access(path_in(path, dump->folder, "divergence-first", ".backup"), F_OK) != 0;
+    dump->name = first ? "divergence-first" : "divergence-last";
+    dump->state = *given->state;
     *given->state = (struct buffer){0};
-    backup_write_begin(&evidence->writer, &head, &evidence->out);
-    json_from_value(given->commands, &evidence->commands, &error);
-    if (uv_thread_create(&evidence->thread, write_files, evidence) == 0) {
-        node->evidence = evidence;
+    backup_write_begin(&dump->writer, &head, &dump->out);
+    json_from_value(given->commands, &dump->commands, &error);
+    if (uv_thread_create(&dump->thread, write_files, dump) == 0) {
+        node->dump = dump;
         return;
     }
-    write_files(evidence);
-    memory_free(evidence);
+    write_files(dump);
+    memory_free(dump);
 }

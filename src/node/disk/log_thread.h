@@ -1,14 +1,13 @@
 /*
- * The disk thread around the synchronous store. The loop hands jobs over in order and never waits. The thread
- * takes the whole queue at once and commits all its writes together: group commit without timers. Completions are
- * kept until the loop collects them, with one wake-up for many. While the queue is empty, the thread deletes in
- * small slices what snapshots have made obsolete in the log; a new write waits for one slice at most. Twice a
- * second the thread syncs the mark (store_sync_watermark), and checks that its files are still in place
- * (store_check_files).
+ * The thread that owns the synchronous store. The event loop submits jobs in order and never waits. The thread takes
+ * the whole queue at once and commits all its writes together, which gives group commit without timers. Results are
+ * kept until the loop collects them, with one wake-up for many.
  *
- * When a write is refused (disk full), every later write that was handed over before the loop learned of it is
- * void. References to blobs are counted on the loop's thread only: the disk thread reads their bytes, and never
- * takes or drops one.
+ * While the queue is empty, the thread deletes the entries that snapshots have made obsolete, in small slices, so that
+ * a new write waits for one slice at most. Twice a second it syncs the watermark and checks that its files still exist.
+ *
+ * When a full disk refuses a write, all later writes are dropped that the loop submitted before it learned of the
+ * refusal. The thread reads the bytes of blobs, but never changes their reference counts.
  */
 #ifndef MOONCLAVE_NODE_DISK_LOG_THREAD_H
 #define MOONCLAVE_NODE_DISK_LOG_THREAD_H
@@ -16,53 +15,48 @@
 #include "base/histogram.h"
 #include "store/store.h"
 
-struct disk;
+struct log_thread;
 
-/* Called by disk_collect, on the loop's thread. */
-struct disk_events {
+/* Called by log_thread_collect, on the loop's thread. */
+struct log_thread_events {
     void *context;
     void (*persisted)(void *context, uint64_t sequence, enum error_code code, const struct error *error);
     void (*bootstrapped)(void *context, enum error_code code, const struct error *error);
     /* The entries are borrowed for the call. */
     void (*log_read)(void *context, uint64_t token, const struct raft_entry *entries, size_t count,
                      enum error_code code, const struct error *error);
-    void (*failed)(void *context, const struct error *error); /* between writes: the node must stop */
+    void (*failed)(void *context, const struct error *error); /* maintenance has failed: the node must stop */
 };
 
-/* Owns the store until disk_stop. The disk thread calls `wake` when there are completions to collect. */
-struct disk *disk_start(struct store *store, const struct disk_events *events, void (*wake)(void *context),
-                        void *wake_context);
-/* Completes all jobs and ends the thread; collect afterwards. Obsolete rows of the log are left for the next start. */
-void disk_stop(struct disk *disk);
-void disk_free(struct disk *disk); /* after disk_stop; drops completions that were not collected */
+/* Starts the thread, which owns the store until log_thread_stop. It calls `wake` when there are results to collect. */
+struct log_thread *log_thread_start(struct store *store, const struct log_thread_events *events,
+                                    void (*wake)(void *context), void *wake_context);
+/* Completes all jobs and ends the thread. Call it once. Obsolete entries are left for the next start. */
+void log_thread_stop(struct log_thread *thread);
+void log_thread_free(struct log_thread *thread); /* after log_thread_stop; drops results that were not collected */
 
-/* Copied, except for the entries. */
-void disk_persist(struct disk *disk, const struct raft_persist *persist);
-void disk_bootstrap(struct disk *disk, struct slice configuration, uint64_t cluster);
-void disk_read(struct disk *disk, uint64_t token, raft_index first, raft_index last, size_t max_bytes);
-/* Wakes the thread for the jobs handed over so far. Call it at the end of every turn. */
-void disk_flush(struct disk *disk);
-void disk_collect(struct disk *disk);
-/* The log is committed up to this index: durable within a second, and at the stop. */
-void disk_committed(struct disk *disk, raft_index index);
+/* These submit a job each. Arguments are copied, except for the entries, which must last until `persisted`. */
+void log_thread_persist(struct log_thread *thread, const struct raft_persist *persist);
+void log_thread_bootstrap(struct log_thread *thread, struct slice configuration, uint64_t cluster);
+void log_thread_read(struct log_thread *thread, uint64_t token, raft_index first, raft_index last, size_t max_bytes);
+/* Wakes the thread for the jobs submitted so far. Call it at the end of every turn. */
+void log_thread_flush(struct log_thread *thread);
+/* Calls the events for all finished jobs. */
+void log_thread_collect(struct log_thread *thread);
+/* Records that the log is committed up to this index. That becomes durable within a second, and at the stop. */
+void log_thread_set_committed(struct log_thread *thread, raft_index index);
 
-/*
- * Other work on the store, in order with the jobs above but never void after a refusal. The disk thread calls
- * `run`, which reports its result itself. Any thread may call disk_run, before disk_stop. The task belongs to the
- * caller and must last until it has run.
- */
-struct disk_task {
-    void (*run)(struct disk_task *task, struct store *store);
-};
-void disk_run(struct disk *disk, struct disk_task *task);
+/* Makes the thread call `run` with the store, in order with the other jobs. It is never dropped after a refusal, and
+ * reports its result itself. Any thread may call this, before log_thread_stop. */
+typedef void log_thread_task(void *context, struct store *store);
+void log_thread_run(struct log_thread *thread, log_thread_task *run, void *context);
 
-struct disk_counters {
+struct log_thread_counters {
     struct store_counters store;
-    uint64_t batches;         /* queues taken */
+    uint64_t batches;         /* how often the thread took jobs from the queue */
     uint64_t entries_max;     /* the most entries in one commit */
     struct histogram persist; /* how long commits take */
 };
-struct disk_counters disk_counters(struct disk *disk);
-uint64_t disk_refusals(struct disk *disk); /* one of them, for any thread */
+struct log_thread_counters log_thread_counters(struct log_thread *thread); /* any thread may call it */
 
 #endif

@@ -1,4 +1,4 @@
-/* Which snapshots and entries stay as the history: history.h. */
+/* Which snapshots and entries stay as the history. See retention.h. */
 #include "node/disk/retention.h"
 
 #include <sys/statvfs.h>
@@ -6,26 +6,26 @@
 #define FREE_BYTES     (512u << 20) /* twice what the journal leaves free, so that the history goes first */
 #define SNAPSHOT_BYTES (256u << 20) /* with larger snapshots, the log between three would outgrow the journal */
 
-bool history_look(struct history *history, raft_index newest, uint64_t refusals)
+bool history_check_space(struct history *history, raft_index newest, uint64_t refusals)
 {
     const struct raft_snapshot_meta *meta = store_snapshot_from(history->snapshots, newest);
     if (history->folder == NULL || meta == NULL) return false;
     struct statvfs disk;
-    bool had = history->room, refused = refusals != history->refusals;
+    bool had = history->has_space, refused = refusals != history->refusals;
     bool known = statvfs(history->folder, &disk) == 0 && disk.f_blocks > 0;
     bool tight = known && (uint64_t)disk.f_bavail * disk.f_frsize < FREE_BYTES + 2 * meta->size;
     history->refusals = refusals;
-    history->room = !refused && !tight && meta->size <= SNAPSHOT_BYTES;
-    return refused || (had && !history->room); /* what was refused may have been the cut itself */
+    history->has_space = !refused && !tight && meta->size <= SNAPSHOT_BYTES;
+    return refused || (had && !history->has_space); /* what was refused may have been the cut itself */
 }
 
 raft_index history_cut(struct history *history, raft_index released)
 {
     if (history->folder == NULL) return released;
     if (released > history->released) history->released = released;
-    raft_index cut = history->room && history->cut == 0 ? 0 : history->released;
+    raft_index cut = history->has_space && history->cut == 0 ? 0 : history->released;
     const struct raft_snapshot_meta *meta = store_snapshot_from(history->snapshots, history->cut);
-    while (history->room && meta != NULL && meta->index <= history->released) {
+    while (history->has_space && meta != NULL && meta->index <= history->released) {
         cut = meta->index;
         meta = store_snapshot_from(history->snapshots, cut + 1);
     }
@@ -36,9 +36,9 @@ raft_index history_cut(struct history *history, raft_index released)
 /* While the log is whole, the base is the empty state, which needs no file. */
 size_t history_kept(const struct history *history, raft_index *indexes)
 {
-    size_t count = 0, most = history->room ? HISTORY_KEPT - (history->cut == 0) : 0;
+    size_t count = 0, max = history->has_space ? HISTORY_KEPT - (history->cut == 0) : 0;
     const struct raft_snapshot_meta *meta = store_snapshot_from(history->snapshots, history->cut);
-    for (; meta != NULL && count < most; meta = store_snapshot_from(history->snapshots, meta->index + 1))
+    for (; meta != NULL && count < max; meta = store_snapshot_from(history->snapshots, meta->index + 1))
         indexes[count++] = meta->index;
     return count;
 }

@@ -1,7 +1,7 @@
 /*
- * The history, for `inspect replay` and `at`: an older snapshot, the base, and the log after it. When Raft lets go of
- * the log up to some index, the store cuts it only at the last snapshot up to there. Raft does not know of that.
- * All of this runs on the snapshots' thread.
+ * The history that `moonclave replay` needs: an older snapshot, called the base, and the log after it. When Raft
+ * releases the log up to some index, the store deletes it only up to the last snapshot at or before that index. Raft
+ * does not know about the extra entries. All of this runs on the snapshot thread.
  */
 #ifndef MOONCLAVE_NODE_DISK_RETENTION_H
 #define MOONCLAVE_NODE_DISK_RETENTION_H
@@ -15,13 +15,13 @@ struct history {
     const char *folder;  /* null: no history is kept */
     raft_index released; /* Raft needs no entry up to here */
     raft_index cut;      /* the store has no entry up to here */
-    uint64_t refusals;   /* as last seen */
-    bool room;
+    uint64_t refusals;   /* the count at the last check */
+    bool has_space;
 };
 
-/* Sets `room`. `refusals`: a count of all writes that have found no room. true: the history must be given up now. */
-bool history_look(struct history *history, raft_index newest, uint64_t refusals);
-raft_index history_cut(struct history *history, raft_index released);    /* up to where the log is removed */
+/* Updates `has_space`. `refusals` counts all writes that a full disk has refused. true: drop the history now. */
+bool history_check_space(struct history *history, raft_index newest, uint64_t refusals);
+raft_index history_cut(struct history *history, raft_index released);    /* returns up to where to delete the log */
 size_t history_kept(const struct history *history, raft_index *indexes); /* the snapshots to keep; returns how many */
 
 #endif

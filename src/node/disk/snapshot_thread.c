@@ -1,8 +1,8 @@
 /*
- * The snapshots' thread: see files.h. Everything in `struct files` below `mutex` is shared under it.
+ * The snapshot thread: see snapshot_thread.h. The fields of `struct snapshot_thread` below `mutex` are shared under it.
  *
- * Each piece of work has one owner at a time: the loop that makes it, the queue, the thread, for some kinds the
- * disk thread and the queue again, the list of finished work, and the loop, which frees it.
+ * A `struct work` has one owner at a time: the loop that creates it, the queue, this thread, for some kinds the log
+ * thread and the queue again, the list of finished work, and the loop, which frees it.
  */
 #include "node/disk/snapshot_thread.h"
 
@@ -15,106 +15,103 @@
 #include <assert.h>
 #include <inttypes.h>
 #include <string.h>
+#include <sys/queue.h>
 #include <uv.h>
 
-/* After each write of an own snapshot, the thread leaves the disk to the log for this many times as long as the
- * write took. */
-#define REST_TIMES   4
-#define REST_MOST_NS 200000000u
+/* After each write of a snapshot that this node takes, the thread pauses, so that the log gets the disk. The pause is
+ * PAUSE_FACTOR times as long as the write took. */
+#define PAUSE_FACTOR 4
+#define PAUSE_NS_MAX 200000000u
 
-#define LOOK_NS 1000000000u /* between two looks at the room for the history */
+#define CHECK_INTERVAL_NS 1000000000u /* between two checks of the free space for the history */
 
 struct work {
-    struct work *next;
-    struct files *files;
+    STAILQ_ENTRY(work) link;
+    struct snapshot_thread *thread;
     const struct steps *steps;
-    struct disk_task task;        /* its step on the disk thread */
     struct host_snapshot_job job; /* holds a reference to its bytes */
     struct buffer configuration;  /* of job.meta */
-    bool back;                    /* the step on the disk thread is done, or refused */
-    bool final;                   /* its failure stops the node */
+    bool ran_in_log;              /* its step on the log thread has run */
+    bool fatal;                   /* its failure stops the node */
     enum error_code code;
     struct error error;
     uint64_t offset;
-    struct blob *found; /* READ */
+    struct blob *found; /* the bytes that a READ has found */
 };
 
-struct line {
-    struct work *first, **end;
-};
+STAILQ_HEAD(work_list, work);
 
-struct files {
+struct snapshot_thread {
     struct store_snapshots *snapshots;
-    struct disk *disk;
-    struct files_events events;
+    struct log_thread *log_thread;
+    struct snapshot_thread_events events;
     void (*wake)(void *context);
     void *wake_context;
-    uv_thread_t thread;
-    bool stopped;
-    struct line gathered; /* the loop's */
+    uv_thread_t id;
+    struct work_list gathered; /* only the loop uses it */
 
-    /* the thread's */
+    /* Only the thread uses these. */
     bool taking;
-    struct error given_up; /* why `taking` is false: the answer to further work of that snapshot */
-    raft_index newest;     /* what the node starts from */
-    raft_index needed;     /* Raft needs no snapshot before this one */
+    struct error take_error; /* why `taking` is false: the answer to further work of that snapshot */
+    raft_index newest;       /* the snapshot that the node would start from */
+    raft_index needed;       /* Raft needs no snapshot before this one */
     struct history history;
-    uint64_t refusals, look_ns;
+    uint64_t refusals, next_check_ns;
     struct buffer scratch;
-    uint64_t rest_until_ns; /* no write of an own snapshot before that */
+    uint64_t paused_until_ns; /* no WRITE job runs before this time */
 
     uv_mutex_t mutex;
-    uv_cond_t given;
-    struct line queue, done;
-    struct files_counters counters;
-    raft_index pins[FILES_PINS_MAX];
+    uv_cond_t has_work;
+    struct work_list queue, done;
+    struct snapshot_thread_counters counters;
+    raft_index pins[SNAPSHOT_PINS_MAX];
     size_t pin_count;
-    bool hurried, stopping;
+    bool unthrottled, stopping;
 };
 
-typedef enum error_code step_here(struct files *files, struct work *work);
+typedef enum error_code step_here(struct snapshot_thread *thread, struct work *work);
 typedef enum error_code step_in_log(struct store *store, struct work *work);
 
-/* ---- a snapshot of this node's own ---- */
+/* ---- a snapshot that this node takes ---- */
 
-static void nothing_taken(struct files *files)
+static void reset_take(struct snapshot_thread *thread)
 {
-    files->taking = false;
-    error_set(&files->given_up, ERROR_UNAVAILABLE, "no snapshot is being taken");
+    thread->taking = false;
+    error_set(&thread->take_error, ERROR_UNAVAILABLE, "no snapshot is being taken");
 }
 
 /* After a failure, further work of that snapshot fails with the same error. */
-static enum error_code goes_on(struct files *files, const struct work *work, enum error_code code)
+static enum error_code record_take_result(struct snapshot_thread *thread, const struct work *work, enum error_code code)
 {
-    files->taking = code == ERROR_OK;
-    if (code != ERROR_OK) files->given_up = work->error;
+    thread->taking = code == ERROR_OK;
+    if (code != ERROR_OK) thread->take_error = work->error;
     return code;
 }
 
-static enum error_code begin_own(struct files *files, struct work *work)
+static enum error_code begin_own(struct snapshot_thread *thread, struct work *work)
 {
-    if (files->taking) store_snapshot_abort(files->snapshots);
-    return goes_on(files, work, store_snapshot_begin(files->snapshots, &work->job.meta, &work->error));
+    if (thread->taking) store_snapshot_abort(thread->snapshots);
+    return record_take_result(thread, work, store_snapshot_begin(thread->snapshots, &work->job.meta, &work->error));
 }
 
-static enum error_code write_own(struct files *files, struct work *work)
+static enum error_code write_own(struct snapshot_thread *thread, struct work *work)
 {
-    work->error = files->given_up;
-    if (!files->taking) return work->error.code;
+    work->error = thread->take_error;
+    if (!thread->taking) return work->error.code;
     uint64_t began_ns = uv_hrtime();
-    enum error_code code = store_snapshot_write(files->snapshots, work->job.bytes.bytes, &work->error);
-    uint64_t now_ns = uv_hrtime(), rest_ns = (now_ns - began_ns) * REST_TIMES;
-    files->rest_until_ns = now_ns + (rest_ns < REST_MOST_NS ? rest_ns : REST_MOST_NS);
-    return goes_on(files, work, code);
+    enum error_code code = store_snapshot_write(thread->snapshots, work->job.bytes.bytes, &work->error);
+    uint64_t now_ns = uv_hrtime(), pause_ns = (now_ns - began_ns) * PAUSE_FACTOR;
+    thread->paused_until_ns = now_ns + (pause_ns < PAUSE_NS_MAX ? pause_ns : PAUSE_NS_MAX);
+    return record_take_result(thread, work, code);
 }
 
-static enum error_code finish_own(struct files *files, struct work *work)
+static enum error_code finish_own(struct snapshot_thread *thread, struct work *work)
 {
-    work->error = files->given_up;
-    if (!files->taking) return work->error.code;
-    enum error_code code = store_snapshot_finish(files->snapshots, &work->job.meta, &work->error);
+    work->error = thread->take_error;
+    if (!thread->taking) return work->error.code;
+    enum error_code code = store_snapshot_finish(thread->snapshots, &work->job.meta, &work->error);
     work->offset = work->job.meta.size;
-    nothing_taken(files);
+    reset_take(thread);
     return code;
 }
 
@@ -123,57 +120,57 @@ static enum error_code adopt(struct store *store, struct work *work)
     return store_adopt(store, &work->job.meta, &work->error);
 }
 
-static enum error_code note_newest(struct files *files, struct work *work)
+static enum error_code set_newest(struct snapshot_thread *thread, struct work *work)
 {
-    if (work->code == ERROR_OK) files->newest = work->job.meta.index;
+    if (work->code == ERROR_OK) thread->newest = work->job.meta.index;
     return work->code;
 }
 
-/* A file that the log does not name is useless: where the disk was full, deleting it makes room. */
-static enum error_code after_adopt(struct files *files, struct work *work)
+/* A file that the log does not name is useless, and deleting it frees space on a full disk. */
+static enum error_code after_adopt(struct snapshot_thread *thread, struct work *work)
 {
     struct error failure;
-    if (note_newest(files, work) == ERROR_OK) return ERROR_OK;
-    enum error_code code = store_snapshot_discard(files->snapshots, work->job.meta.index, &failure);
+    if (set_newest(thread, work) == ERROR_OK) return ERROR_OK;
+    enum error_code code = store_snapshot_discard(thread->snapshots, work->job.meta.index, &failure);
     if (code != ERROR_OK) work->error = failure;
     return code != ERROR_OK ? code : work->code;
 }
 
-static enum error_code abort_own(struct files *files, struct work *work)
+static enum error_code abort_own(struct snapshot_thread *thread, struct work *work)
 {
     (void)work;
-    store_snapshot_abort(files->snapshots);
-    nothing_taken(files);
+    store_snapshot_abort(thread->snapshots);
+    reset_take(thread);
     return ERROR_OK;
 }
 
-/* ---- a snapshot that comes in ---- */
+/* ---- a snapshot that this node receives ---- */
 
-/* The node has no use for an incoming snapshot that it already has: receiving it would take it away from the log. */
-static enum error_code begin_incoming(struct files *files, struct work *work, uint64_t *have)
+/* The snapshot must be newer than the one in use, whose file would be overwritten otherwise. */
+static enum error_code begin_incoming(struct snapshot_thread *thread, struct work *work, uint64_t *have)
 {
-    assert(work->job.meta.index > files->newest);
-    return store_incoming_begin(files->snapshots, &work->job.meta, have, &work->error);
+    assert(work->job.meta.index > thread->newest);
+    return store_incoming_begin(thread->snapshots, &work->job.meta, have, &work->error);
 }
 
-static enum error_code receive(struct files *files, struct work *work)
+static enum error_code receive(struct snapshot_thread *thread, struct work *work)
 {
     struct slice bytes = work->job.bytes.bytes;
     uint64_t have;
-    enum error_code code = begin_incoming(files, work, &have);
+    enum error_code code = begin_incoming(thread, work, &have);
     if (code == ERROR_OK && bytes.size > 0)
-        code = store_incoming_write(files->snapshots, work->job.offset, bytes, &have, &work->error);
+        code = store_incoming_write(thread->snapshots, work->job.offset, bytes, &have, &work->error);
     work->offset = code == ERROR_OK ? have : 0;
     return code;
 }
 
 /* Finishing requires a complete snapshot. */
-static enum error_code finish_incoming(struct files *files, struct work *work)
+static enum error_code finish_incoming(struct snapshot_thread *thread, struct work *work)
 {
     uint64_t have, size = work->job.meta.size;
-    enum error_code code = begin_incoming(files, work, &have);
+    enum error_code code = begin_incoming(thread, work, &have);
     if (code != ERROR_OK) return code;
-    if (have == size) return store_incoming_finish(files->snapshots, &work->error);
+    if (have == size) return store_incoming_finish(thread->snapshots, &work->error);
     return error_set(&work->error, ERROR_UNAVAILABLE,
                      "the snapshot at %" PRIu64 " is not all here: %" PRIu64 " of %" PRIu64 " bytes",
                      work->job.meta.index, have, size);
@@ -184,34 +181,34 @@ static enum error_code install(struct store *store, struct work *work)
     return store_install(store, &work->job.meta, &work->error);
 }
 
-static enum error_code after_install(struct files *files, struct work *work)
+static enum error_code after_install(struct snapshot_thread *thread, struct work *work)
 {
-    if (work->code == ERROR_OK) files->history.cut = work->job.meta.index;
-    return note_newest(files, work);
+    if (work->code == ERROR_OK) thread->history.cut = work->job.meta.index;
+    return set_newest(thread, work);
 }
 
-/* ---- reading and forgetting ---- */
+/* ---- reading and deleting ---- */
 
-static enum error_code read_bytes(struct files *files, struct work *work)
+static enum error_code read_bytes(struct snapshot_thread *thread, struct work *work)
 {
     const struct host_snapshot_job *job = &work->job;
-    buffer_clear(&files->scratch);
-    enum error_code code = store_snapshot_read(files->snapshots, job->meta.index, job->offset, job->max_bytes,
-                                               &files->scratch, &work->error);
+    buffer_clear(&thread->scratch);
+    enum error_code code = store_snapshot_read(thread->snapshots, job->meta.index, job->offset, job->max_bytes,
+                                               &thread->scratch, &work->error);
     if (code == ERROR_NOT_FOUND) return ERROR_UNAVAILABLE;
-    if (code == ERROR_OK && files->scratch.size == 0)
+    if (code == ERROR_OK && thread->scratch.size == 0)
         return error_set(&work->error, ERROR_UNAVAILABLE, "the snapshot at %" PRIu64 " has no bytes at %" PRIu64,
                          job->meta.index, job->offset);
-    if (code == ERROR_OK) work->found = blob_new(files->scratch.data, files->scratch.size);
+    if (code == ERROR_OK) work->found = blob_new(thread->scratch.data, thread->scratch.size);
     return code;
 }
 
-static enum error_code read_base(struct files *files, struct work *work)
+static enum error_code read_base(struct snapshot_thread *thread, struct work *work)
 {
-    if (files->history.cut == 0) return ERROR_OK;
-    buffer_clear(&files->scratch);
-    raft_snapshot_meta_encode(store_snapshot_from(files->snapshots, files->history.cut), &files->scratch);
-    work->found = blob_new(files->scratch.data, files->scratch.size);
+    if (thread->history.cut == 0) return ERROR_OK;
+    buffer_clear(&thread->scratch);
+    raft_snapshot_meta_encode(store_snapshot_from(thread->snapshots, thread->history.cut), &thread->scratch);
+    work->found = blob_new(thread->scratch.data, thread->scratch.size);
     return ERROR_OK;
 }
 
@@ -231,10 +228,10 @@ static enum error_code read_log(struct store *store, struct work *work)
     return ERROR_OK;
 }
 
-static enum error_code choose_cut(struct files *files, struct work *work)
+static enum error_code choose_cut(struct snapshot_thread *thread, struct work *work)
 {
-    if (work->job.meta.index > files->needed) files->needed = work->job.meta.index;
-    work->job.up_to = history_cut(&files->history, work->job.up_to);
+    if (work->job.meta.index > thread->needed) thread->needed = work->job.meta.index;
+    work->job.up_to = history_cut(&thread->history, work->job.up_to);
     return ERROR_OK;
 }
 
@@ -243,30 +240,30 @@ static enum error_code compact(struct store *store, struct work *work)
     return store_compact(store, work->job.up_to, &work->error);
 }
 
-/* Also after a full disk refused the compaction: deleting snapshots makes room. */
-static enum error_code forget_older(struct files *files, struct work *work)
+/* Runs also after a full disk has refused the compaction, because deleting snapshots frees space. */
+static enum error_code delete_older(struct snapshot_thread *thread, struct work *work)
 {
-    raft_index pins[FILES_PINS_MAX + HISTORY_KEPT];
-    uv_mutex_lock(&files->mutex);
-    size_t count = files->pin_count;
-    memcpy(pins, files->pins, sizeof files->pins);
-    uv_mutex_unlock(&files->mutex);
-    count += history_kept(&files->history, pins + count);
-    return store_snapshots_forget(files->snapshots, work->job.meta.index, pins, count, &work->error);
+    raft_index pins[SNAPSHOT_PINS_MAX + HISTORY_KEPT];
+    uv_mutex_lock(&thread->mutex);
+    size_t count = thread->pin_count;
+    memcpy(pins, thread->pins, sizeof thread->pins);
+    uv_mutex_unlock(&thread->mutex);
+    count += history_kept(&thread->history, pins + count);
+    return store_snapshots_forget(thread->snapshots, work->job.meta.index, pins, count, &work->error);
 }
 
-/* ---- work and lines of it ---- */
+/* ---- lists of work ---- */
 
-static struct work *work_new(struct files *files, const struct host_snapshot_job *job)
+static struct work *work_new(struct snapshot_thread *thread, const struct host_snapshot_job *job)
 {
     struct work *work = memory_zero(1, sizeof *work);
-    work->files = files;
+    work->thread = thread;
     work->job = *job;
     buffer_append_slice(&work->configuration, job->meta.configuration);
     work->job.meta.configuration = buffer_slice(&work->configuration);
     if (job->bytes.blob != NULL) {
         blob_ref(job->bytes.blob);
-    } else if (job->bytes.bytes.size > 0) { /* merely borrowed */
+    } else if (job->bytes.bytes.size > 0) { /* the bytes are only borrowed */
         struct blob *copy = blob_new(job->bytes.bytes.data, job->bytes.bytes.size);
         work->job.bytes = (struct raft_payload){copy, slice_of(copy->data, copy->size)};
     }
@@ -281,71 +278,55 @@ static void work_free(struct work *work)
     memory_free(work);
 }
 
-static void line_init(struct line *line)
+static struct work *take_first(struct work_list *list)
 {
-    *line = (struct line){.end = &line->first};
-}
-
-static void line_add(struct line *line, struct work *work)
-{
-    work->next = NULL;
-    *line->end = work;
-    line->end = &work->next;
-}
-
-static struct work *line_take(struct line *line)
-{
-    struct work *work = line->first;
-    if (work == NULL) return NULL;
-    line->first = work->next;
-    if (line->first == NULL) line->end = &line->first;
+    struct work *work = STAILQ_FIRST(list);
+    if (work != NULL) STAILQ_REMOVE_HEAD(list, link);
     return work;
 }
 
 /* ---- the thread's side ---- */
 
-static uint64_t rest_left_ns(const struct files *files)
+static void compact_again(struct snapshot_thread *thread)
 {
-    uint64_t now_ns = uv_hrtime();
-    return files->rest_until_ns > now_ns ? files->rest_until_ns - now_ns : 0;
+    snapshot_thread_submit(
+        thread, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT, .meta = {.index = thread->needed}});
 }
 
-static void compact_again(struct files *files)
+/* Called with the mutex held, and releases it meanwhile. */
+static void check_free_space(struct snapshot_thread *thread)
 {
-    files_give(files, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT, .meta = {.index = files->needed}});
+    uv_mutex_unlock(&thread->mutex);
+    thread->next_check_ns = uv_hrtime() + CHECK_INTERVAL_NS;
+    if (history_check_space(&thread->history, thread->newest,
+                            thread->refusals + log_thread_counters(thread->log_thread).store.refusals))
+        compact_again(thread);
+    uv_mutex_lock(&thread->mutex);
 }
 
-/* Called with the mutex, which it leaves for a moment. */
-static void look_at_room(struct files *files)
+static struct work *take(struct snapshot_thread *thread)
 {
-    uv_mutex_unlock(&files->mutex);
-    files->look_ns = uv_hrtime() + LOOK_NS;
-    if (history_look(&files->history, files->newest, files->refusals + disk_refusals(files->disk)))
-        compact_again(files);
-    uv_mutex_lock(&files->mutex);
-}
-
-static struct work *take(struct files *files)
-{
-    uv_mutex_lock(&files->mutex);
-    while (!files->stopping) {
-        const struct work *next = files->queue.first;
-        uint64_t rest_ns = next != NULL && next->job.kind == HOST_SNAPSHOT_WRITE ? rest_left_ns(files) : 0;
-        if (uv_hrtime() >= files->look_ns)
-            look_at_room(files);
-        else if (rest_ns > 0 && !files->hurried)
-            uv_cond_timedwait(&files->given, &files->mutex, rest_ns);
+    uv_mutex_lock(&thread->mutex);
+    while (!thread->stopping) {
+        const struct work *next = STAILQ_FIRST(&thread->queue);
+        uint64_t now_ns = uv_hrtime();
+        bool writes = next != NULL && next->job.kind == HOST_SNAPSHOT_WRITE;
+        if (now_ns >= thread->next_check_ns)
+            check_free_space(thread);
+        else if (writes && now_ns < thread->paused_until_ns && !thread->unthrottled)
+            uv_cond_timedwait(&thread->has_work, &thread->mutex, thread->paused_until_ns - now_ns);
         else if (next == NULL)
-            uv_cond_timedwait(&files->given, &files->mutex, LOOK_NS);
+            uv_cond_timedwait(&thread->has_work, &thread->mutex, CHECK_INTERVAL_NS);
         else
             break;
     }
-    struct work *work = line_take(&files->queue);
-    uv_mutex_unlock(&files->mutex);
+    struct work *work = take_first(&thread->queue);
+    uv_mutex_unlock(&thread->mutex);
     return work;
 }
 
-/* First on this thread; then, if that succeeded, on the disk thread; then on this thread again, in any case. */
+/* A job runs `first` on this thread. If that succeeds, `in_log` runs on the log thread, and then `after` on this one.
+ */
 static const struct steps {
     step_here *first;
     step_in_log *in_log;
@@ -358,196 +339,190 @@ static const struct steps {
     [HOST_SNAPSHOT_READ] = {read_bytes, NULL, NULL},
     [HOST_SNAPSHOT_RECEIVE] = {receive, NULL, NULL},
     [HOST_SNAPSHOT_INSTALL] = {finish_incoming, install, after_install},
-    [HOST_SNAPSHOT_COMPACT] = {choose_cut, compact, forget_older},
+    [HOST_SNAPSHOT_COMPACT] = {choose_cut, compact, delete_older},
 };
 
-static void settle(struct work *work, enum error_code code)
+static void set_result(struct work *work, enum error_code code)
 {
     work->code = code;
-    work->final = code != ERROR_OK && code != ERROR_DISK_FULL && code != ERROR_UNAVAILABLE;
+    work->fatal = code != ERROR_OK && code != ERROR_DISK_FULL && code != ERROR_UNAVAILABLE;
 }
 
-/* On the disk thread. If the snapshots' thread has ended meanwhile, the work stays in the queue until it is freed. */
-static void run_in_log(struct disk_task *task, struct store *store)
+/* Runs on the log thread. If the snapshot thread has ended meanwhile, the work stays in the queue until it is freed. */
+static void run_in_log(void *context, struct store *store)
 {
-    struct work *work = (struct work *)((char *)task - offsetof(struct work, task));
-    struct files *files = work->files;
-    settle(work, work->steps->in_log(store, work));
-    work->back = true;
-    uv_mutex_lock(&files->mutex);
-    line_add(&files->queue, work);
-    uv_cond_signal(&files->given);
-    uv_mutex_unlock(&files->mutex);
+    struct work *work = context;
+    struct snapshot_thread *thread = work->thread;
+    set_result(work, work->steps->in_log(store, work));
+    work->ran_in_log = true;
+    uv_mutex_lock(&thread->mutex);
+    STAILQ_INSERT_TAIL(&thread->queue, work, link);
+    uv_cond_signal(&thread->has_work);
+    uv_mutex_unlock(&thread->mutex);
 }
 
-static void count(struct files_counters *counters, const struct work *work)
+static void complete(struct snapshot_thread *thread, struct work *work)
 {
-    counters->waiting--;
-    counters->refusals += work->code == ERROR_DISK_FULL;
-    if (work->code != ERROR_OK) return;
-    counters->taken += work->job.kind == HOST_SNAPSHOT_FINISH;
-    counters->installed += work->job.kind == HOST_SNAPSHOT_INSTALL;
-    counters->written_bytes += work->job.bytes.bytes.size;
-    counters->read_bytes += work->found != NULL ? work->found->size : 0;
+    uv_mutex_lock(&thread->mutex);
+    bool first = STAILQ_EMPTY(&thread->done);
+    thread->counters.waiting--;
+    thread->counters.refusals += work->code == ERROR_DISK_FULL;
+    if (work->code == ERROR_OK) {
+        thread->counters.taken += work->job.kind == HOST_SNAPSHOT_FINISH;
+        thread->counters.installed += work->job.kind == HOST_SNAPSHOT_INSTALL;
+        thread->counters.written_bytes += work->job.bytes.bytes.size;
+        thread->counters.read_bytes += work->found != NULL ? work->found->size : 0;
+    }
+    STAILQ_INSERT_TAIL(&thread->done, work, link);
+    uv_mutex_unlock(&thread->mutex);
+    if (first) thread->wake(thread->wake_context);
 }
 
-static void complete(struct files *files, struct work *work)
-{
-    uv_mutex_lock(&files->mutex);
-    bool first = files->done.first == NULL;
-    count(&files->counters, work);
-    line_add(&files->done, work);
-    uv_mutex_unlock(&files->mutex);
-    if (first) files->wake(files->wake_context);
-}
-
-static void carry_out(struct files *files, struct work *work)
+static void run_work(struct snapshot_thread *thread, struct work *work)
 {
     const struct steps *what = work->steps;
-    if (work->back) {
-        if (!work->final && what->after != NULL) settle(work, what->after(files, work));
+    if (work->ran_in_log) {
+        if (!work->fatal && what->after != NULL) set_result(work, what->after(thread, work));
     } else {
-        if (what->first != NULL) settle(work, what->first(files, work));
+        if (what->first != NULL) set_result(work, what->first(thread, work));
         if (work->code == ERROR_OK && what->in_log != NULL) {
-            work->task.run = run_in_log;
-            disk_run(files->disk, &work->task);
+            log_thread_run(thread->log_thread, run_in_log, work);
             return;
         }
     }
     bool no_file = work->code == ERROR_UNAVAILABLE && work->job.kind == HOST_SNAPSHOT_BEGIN;
-    files->refusals += work->code == ERROR_DISK_FULL || no_file;
-    complete(files, work);
+    thread->refusals += work->code == ERROR_DISK_FULL || no_file;
+    complete(thread, work);
 }
 
 static void thread_main(void *argument)
 {
-    struct files *files = argument;
-    if (files->history.folder != NULL && files->newest > 0) compact_again(files); /* a stop deletes no snapshot */
-    for (struct work *work; (work = take(files)) != NULL;) carry_out(files, work);
+    struct snapshot_thread *thread = argument;
+    if (thread->history.folder != NULL && thread->newest > 0)
+        compact_again(thread); /* the last process may have left old snapshots */
+    for (struct work *work; (work = take(thread)) != NULL;) run_work(thread, work);
 }
 
 /* ---- the loop's side ---- */
 
-struct files *files_start(struct store *store, struct disk *disk, const char *folder, const struct files_events *events,
-                          void (*wake)(void *context), void *wake_context)
+struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_thread *log_thread, const char *folder,
+                                              const struct snapshot_thread_events *events, void (*wake)(void *context),
+                                              void *wake_context)
 {
-    struct files *files = memory_zero(1, sizeof *files);
-    files->snapshots = store_snapshots(store);
-    files->disk = disk;
-    files->events = *events;
-    files->wake = wake;
-    files->wake_context = wake_context;
-    files->newest = files->needed = store_durable(store)->snapshot.index;
-    files->history = (struct history){.snapshots = files->snapshots,
-                                      .folder = folder,
-                                      .room = folder != NULL,
-                                      .released = store_durable(store)->base.index,
-                                      .cut = store_base(store)};
-    nothing_taken(files);
-    line_init(&files->gathered);
-    line_init(&files->queue);
-    line_init(&files->done);
-    int status = uv_mutex_init(&files->mutex);
-    if (status == 0) status = uv_cond_init(&files->given);
-    if (status == 0) status = uv_thread_create(&files->thread, thread_main, files);
+    struct snapshot_thread *thread = memory_zero(1, sizeof *thread);
+    thread->snapshots = store_snapshots(store);
+    thread->log_thread = log_thread;
+    thread->events = *events;
+    thread->wake = wake;
+    thread->wake_context = wake_context;
+    thread->newest = thread->needed = store_durable(store)->snapshot.index;
+    thread->history = (struct history){.snapshots = thread->snapshots,
+                                       .folder = folder,
+                                       .has_space = folder != NULL,
+                                       .released = store_durable(store)->base.index,
+                                       .cut = store_base(store)};
+    reset_take(thread);
+    STAILQ_INIT(&thread->gathered);
+    STAILQ_INIT(&thread->queue);
+    STAILQ_INIT(&thread->done);
+    int status = uv_mutex_init(&thread->mutex);
+    if (status == 0) status = uv_cond_init(&thread->has_work);
+    if (status == 0) status = uv_thread_create(&thread->id, thread_main, thread);
     assert(status == 0);
-    (void)status;
-    return files;
+    return thread;
 }
 
-void files_hurry(struct files *files)
+void snapshot_thread_unthrottle(struct snapshot_thread *thread)
 {
-    uv_mutex_lock(&files->mutex);
-    files->hurried = true;
-    uv_cond_signal(&files->given);
-    uv_mutex_unlock(&files->mutex);
+    uv_mutex_lock(&thread->mutex);
+    thread->unthrottled = true;
+    uv_cond_signal(&thread->has_work);
+    uv_mutex_unlock(&thread->mutex);
 }
 
-void files_stop(struct files *files)
+void snapshot_thread_stop(struct snapshot_thread *thread)
 {
-    if (files->stopped) return;
-    uv_mutex_lock(&files->mutex);
-    files->stopping = true;
-    uv_cond_signal(&files->given);
-    uv_mutex_unlock(&files->mutex);
-    uv_thread_join(&files->thread);
-    files->stopped = true;
+    uv_mutex_lock(&thread->mutex);
+    thread->stopping = true;
+    uv_cond_signal(&thread->has_work);
+    uv_mutex_unlock(&thread->mutex);
+    uv_thread_join(&thread->id);
 }
 
-void files_free(struct files *files)
+void snapshot_thread_free(struct snapshot_thread *thread)
 {
-    if (files == NULL) return;
-    assert(files->stopped);
-    struct line *const lines[] = {&files->queue, &files->done, &files->gathered};
-    for (size_t i = 0; i < sizeof lines / sizeof *lines; i++) {
-        for (struct work *work; (work = line_take(lines[i])) != NULL;) work_free(work);
+    assert(thread->stopping);
+    struct work_list *const lists[] = {&thread->queue, &thread->done, &thread->gathered};
+    for (size_t i = 0; i < sizeof lists / sizeof *lists; i++) {
+        for (struct work *work; (work = take_first(lists[i])) != NULL;) work_free(work);
     }
-    uv_mutex_destroy(&files->mutex);
-    uv_cond_destroy(&files->given);
-    buffer_deinit(&files->scratch);
-    memory_free(files);
+    uv_mutex_destroy(&thread->mutex);
+    uv_cond_destroy(&thread->has_work);
+    buffer_deinit(&thread->scratch);
+    memory_free(thread);
 }
 
-static void give(struct files *files, const struct steps *what, const struct host_snapshot_job *job)
+static void submit(struct snapshot_thread *thread, const struct steps *what, const struct host_snapshot_job *job)
 {
-    struct work *work = work_new(files, job);
+    struct work *work = work_new(thread, job);
     work->steps = what;
-    uv_mutex_lock(&files->mutex);
-    line_add(&files->queue, work);
-    files->counters.waiting++;
-    uv_cond_signal(&files->given);
-    uv_mutex_unlock(&files->mutex);
+    uv_mutex_lock(&thread->mutex);
+    STAILQ_INSERT_TAIL(&thread->queue, work, link);
+    thread->counters.waiting++;
+    uv_cond_signal(&thread->has_work);
+    uv_mutex_unlock(&thread->mutex);
 }
 
-void files_give(struct files *files, const struct host_snapshot_job *job)
+void snapshot_thread_submit(struct snapshot_thread *thread, const struct host_snapshot_job *job)
 {
-    give(files, &steps[job->kind], job);
+    submit(thread, &steps[job->kind], job);
 }
 
-void files_read_base(struct files *files, uint64_t token)
+void snapshot_thread_read_base(struct snapshot_thread *thread, uint64_t token)
 {
     static const struct steps what = {.first = read_base};
-    give(files, &what, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ, .token = token});
+    submit(thread, &what, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ, .token = token});
 }
 
-void files_read_log(struct files *files, uint64_t token, raft_index first, raft_index last, size_t max_bytes)
+void snapshot_thread_read_log(struct snapshot_thread *thread, uint64_t token, raft_index first, raft_index last,
+                              size_t max_bytes)
 {
     static const struct steps what = {.in_log = read_log};
-    give(files, &what,
-         &(struct host_snapshot_job){
-             .kind = HOST_SNAPSHOT_READ, .token = token, .offset = first, .up_to = last, .max_bytes = max_bytes});
+    submit(thread, &what,
+           &(struct host_snapshot_job){
+               .kind = HOST_SNAPSHOT_READ, .token = token, .offset = first, .up_to = last, .max_bytes = max_bytes});
 }
 
-void files_pin(struct files *files, raft_index index)
+void snapshot_thread_pin(struct snapshot_thread *thread, raft_index index)
 {
-    uv_mutex_lock(&files->mutex);
-    assert(files->pin_count < FILES_PINS_MAX);
-    files->pins[files->pin_count++] = index;
-    uv_mutex_unlock(&files->mutex);
+    uv_mutex_lock(&thread->mutex);
+    assert(thread->pin_count < SNAPSHOT_PINS_MAX);
+    thread->pins[thread->pin_count++] = index;
+    uv_mutex_unlock(&thread->mutex);
 }
 
-void files_unpin(struct files *files, raft_index index)
+void snapshot_thread_unpin(struct snapshot_thread *thread, raft_index index)
 {
-    uv_mutex_lock(&files->mutex);
+    uv_mutex_lock(&thread->mutex);
     size_t at = 0;
-    while (at < files->pin_count && files->pins[at] != index) at++;
-    assert(at < files->pin_count);
-    files->pins[at] = files->pins[--files->pin_count];
-    uv_mutex_unlock(&files->mutex);
+    while (at < thread->pin_count && thread->pins[at] != index) at++;
+    assert(at < thread->pin_count);
+    thread->pins[at] = thread->pins[--thread->pin_count];
+    uv_mutex_unlock(&thread->mutex);
 }
 
-void files_gather(struct files *files)
+void snapshot_thread_gather(struct snapshot_thread *thread)
 {
-    uv_mutex_lock(&files->mutex);
-    for (struct work *work; (work = line_take(&files->done)) != NULL;) line_add(&files->gathered, work);
-    uv_mutex_unlock(&files->mutex);
+    uv_mutex_lock(&thread->mutex);
+    STAILQ_CONCAT(&thread->gathered, &thread->done);
+    uv_mutex_unlock(&thread->mutex);
 }
 
-void files_report(struct files *files)
+void snapshot_thread_report(struct snapshot_thread *thread)
 {
-    for (struct work *work; (work = line_take(&files->gathered)) != NULL; work_free(work)) {
-        if (work->final) files->events.failed(files->events.context, &work->error);
-        if (work->final || work->job.token == 0) continue;
+    for (struct work *work; (work = take_first(&thread->gathered)) != NULL; work_free(work)) {
+        if (work->fatal) thread->events.failed(thread->events.context, &work->error);
+        if (work->fatal || work->job.token == 0) continue;
         struct host_snapshot_report report = {
             .kind = work->job.kind,
             .token = work->job.token,
@@ -558,16 +533,16 @@ void files_report(struct files *files)
         if (work->found != NULL) {
             report.bytes.blob = work->found;
             report.bytes.bytes = slice_of(work->found->data, work->found->size);
-            work->found = NULL; /* the callee's */
+            work->found = NULL; /* the callee owns it now */
         }
-        files->events.done(files->events.context, &report);
+        thread->events.done(thread->events.context, &report);
     }
 }
 
-struct files_counters files_counters(struct files *files)
+struct snapshot_thread_counters snapshot_thread_counters(struct snapshot_thread *thread)
 {
-    uv_mutex_lock(&files->mutex);
-    struct files_counters counters = files->counters;
-    uv_mutex_unlock(&files->mutex);
+    uv_mutex_lock(&thread->mutex);
+    struct snapshot_thread_counters counters = thread->counters;
+    uv_mutex_unlock(&thread->mutex);
     return counters;
 }

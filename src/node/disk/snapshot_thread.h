@@ -1,10 +1,10 @@
 /*
- * The thread for the files of snapshots: one of gigabytes is written, read and synced while the disk thread keeps
- * writing the log. Jobs are done in the order given. The step that makes a snapshot the node's own belongs to the
- * log: it is handed to the disk thread, after the writes given to it before.
+ * The thread for snapshot files, so that gigabytes can be written, read and synced while the log thread keeps writing
+ * the log. Jobs run in the order in which they are submitted. The step that makes a snapshot the current one changes
+ * the log, so it is passed to the log thread, and runs after the writes that were submitted there before.
  *
- * Reports are kept until the loop collects them. References to blobs are taken and dropped on the loop's thread
- * only; bytes that were read are a new blob, which this thread hands over.
+ * Reports are kept until the loop collects them. Only the loop's thread changes the reference counts of blobs. Bytes
+ * that this thread reads go into a new blob, which the `done` event receives.
  */
 #ifndef MOONCLAVE_NODE_DISK_SNAPSHOT_THREAD_H
 #define MOONCLAVE_NODE_DISK_SNAPSHOT_THREAD_H
@@ -12,52 +12,54 @@
 #include "host/host.h"
 #include "node/disk/log_thread.h"
 
-struct files;
+struct snapshot_thread;
 
-/* Called by files_report, on the loop's thread. */
-struct files_events {
+/* Called by snapshot_thread_report, on the loop's thread. */
+struct snapshot_thread_events {
     void *context;
     void (*done)(void *context, const struct host_snapshot_report *report);
     void (*failed)(void *context, const struct error *error); /* the node must stop */
 };
 
-/* Owns the store's snapshots until files_stop. The thread calls `wake` when there are reports to gather.
- * `folder`: where the room for a history is measured (history.h); null: none is kept. */
-struct files *files_start(struct store *store, struct disk *disk, const char *folder, const struct files_events *events,
-                          void (*wake)(void *context), void *wake_context);
-void files_hurry(struct files *files); /* the node stops: writes no longer pause for the sake of the log */
-/* Completes all jobs and ends the thread. Call it before disk_stop, which completes the steps handed to the disk
+/* Owns the store's snapshots until snapshot_thread_stop. The thread calls `wake` when there are reports to gather.
+ * `folder` is where the free space for the history is measured (retention.h); null: no history is kept. */
+struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_thread *log_thread, const char *folder,
+                                              const struct snapshot_thread_events *events, void (*wake)(void *context),
+                                              void *wake_context);
+void snapshot_thread_unthrottle(struct snapshot_thread *thread); /* ends the pauses between writes, for a stop */
+/* Completes all jobs and ends the thread. Call it before log_thread_stop, which completes the steps handed to the disk
  * thread. Older snapshots that would be deleted after that are left for the next start. */
-void files_stop(struct files *files);
-void files_free(struct files *files); /* after disk_stop; drops what was not reported */
+void snapshot_thread_stop(struct snapshot_thread *thread);
+void snapshot_thread_free(struct snapshot_thread *thread); /* after log_thread_stop; drops what was not reported */
 
-/* Copied; takes a reference to the bytes. */
-void files_give(struct files *files, const struct host_snapshot_job *job);
+/* Copies the job, and takes a reference to its bytes. */
+void snapshot_thread_submit(struct snapshot_thread *thread, const struct host_snapshot_job *job);
 
 /* These two are reported like a READ. The first gives the encoded meta of the history's base, or no bytes if the log
  * begins at entry 1. The second gives encoded entries, and in `offset` the index after them; UNAVAILABLE: gone. */
-void files_read_base(struct files *files, uint64_t token);
-void files_read_log(struct files *files, uint64_t token, raft_index first, raft_index last, size_t max_bytes);
+void snapshot_thread_read_base(struct snapshot_thread *thread, uint64_t token);
+void snapshot_thread_read_log(struct snapshot_thread *thread, uint64_t token, raft_index first, raft_index last,
+                              size_t max_bytes);
 
 /* Keeps the snapshot at this index readable, however many newer ones are taken, until it is unpinned as often; the
- * next compaction then deletes it. At most FILES_PINS_MAX at once. Call it on the loop's thread, for a snapshot that
+ * next compaction then deletes it. At most SNAPSHOT_PINS_MAX at once. Call it on the loop's thread, for a snapshot that
  * exists: jobs that could delete it were given before. */
-#define FILES_PINS_MAX 4
-void files_pin(struct files *files, raft_index index);
-void files_unpin(struct files *files, raft_index index);
+#define SNAPSHOT_PINS_MAX 4
+void snapshot_thread_pin(struct snapshot_thread *thread, raft_index index);
+void snapshot_thread_unpin(struct snapshot_thread *thread, raft_index index);
 
-/* Call disk_collect between the two: so the owner learns of a write before it learns of an install that was given
+/* Call log_thread_collect between the two: so the owner learns of a write before it learns of an install that was given
  * later. */
-void files_gather(struct files *files);
-void files_report(struct files *files);
+void snapshot_thread_gather(struct snapshot_thread *thread);
+void snapshot_thread_report(struct snapshot_thread *thread);
 
-struct files_counters { /* since the start */
-    uint64_t taken;     /* by this node */
-    uint64_t installed; /* received */
-    uint64_t refusals;  /* reports of a full disk */
+struct snapshot_thread_counters { /* since the start */
+    uint64_t taken;               /* by this node */
+    uint64_t installed;           /* received */
+    uint64_t refusals;            /* reports of a full disk */
     uint64_t written_bytes, read_bytes;
     uint64_t waiting; /* jobs, right now */
 };
-struct files_counters files_counters(struct files *files);
+struct snapshot_thread_counters snapshot_thread_counters(struct snapshot_thread *thread);
 
 #endif

@@ -5,7 +5,7 @@
  * The node's own problems are rows of a table over the status map: what the host adds to its status can become a
  * problem by one more row.
  */
-#include "node/internal.h"
+#include "node/monitor/monitor.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -19,7 +19,7 @@
 
 #define SILENT_TIMEOUTS 2     /* election timeouts */
 #define PENDING_ENTRIES 10000 /* waiting to be applied: more are worth a note */
-#define ROOM_WARNING    80    /* percent of state_bytes_max */
+#define FULL_PERCENT    80    /* percent of state_bytes_max */
 #define MIB             1048576.0
 
 /* Flags of the status map (guide/http.md). `in`: the map within it; null: the status itself. */
@@ -50,27 +50,24 @@ static void add_servers(struct health_report *report, const struct raft_configur
         health_report_add(report, "joint", "", false, true, "a change of several voters is under way");
 }
 
-/* The text under `key` in the map `in` of the status, if there is one: a problem of the cluster, with the code `in`. */
+/* Reports the text under `key` in the map `in` of the status, if any, as a problem of the cluster with the code `in`.
+ */
 static void add_text(struct health_report *report, struct slice status, const char *in, const char *key,
                      const char *what)
 {
-    struct slice inner, value, text = {0};
-    if (!mp_map_get(status, in, &inner) || !mp_map_get(inner, key, &value)) return;
-    struct mp_reader reader = mp_reader_of(value);
-    if (!mp_read_string(&reader, &text) || text.size == 0) return;
+    struct slice inner, text;
+    if (!mp_map_get(status, in, &inner) || !mp_get_string(inner, key, &text) || text.size == 0) return;
     health_report_add(report, in, "", false, false, "%s: %.*s", what, (int)(text.size < 120 ? text.size : 120),
                       (const char *)text.data);
 }
 
-/* True, or a number that is not 0. */
-static bool is_so(struct slice value)
+/* Is the value true, or a number other than 0? */
+static bool is_set(struct slice value)
 {
     struct mp_reader reader = mp_reader_of(value);
-    bool is = false;
-    uint64_t number = 0;
-    if (mp_read_boolean(&reader, &is)) return is;
-    reader = mp_reader_of(value);
-    return mp_read_u64(&reader, &number) && number != 0;
+    struct mp_item item;
+    return mp_read(&reader, &item) &&
+           (item.type == MP_BOOLEAN ? item.boolean : item.type == MP_INTEGER && item.integer != 0);
 }
 
 static void add_own_problems(struct node *node, struct health_report *report)
@@ -81,7 +78,7 @@ static void add_own_problems(struct node *node, struct health_report *report)
     for (size_t i = 0; i < sizeof own_rows / sizeof *own_rows; i++) {
         inner = buffer_slice(&status);
         if (own_rows[i].in != NULL && !mp_map_get(buffer_slice(&status), own_rows[i].in, &inner)) continue;
-        if (!mp_map_get(inner, own_rows[i].key, &value) || !is_so(value)) continue;
+        if (!mp_map_get(inner, own_rows[i].key, &value) || !is_set(value)) continue;
         health_report_add(report, own_rows[i].code, report->id, own_rows[i].disables, false, "%s", own_rows[i].text);
     }
     if (node->options->insecure)
@@ -104,16 +101,6 @@ static void add_loss(struct node *node, struct health_report *report)
                       "%s acknowledged entries that %s holds, up to %" PRIu64
                       ": `moonclave repair doctor` on the data folder of %s says how to bring them back",
                       report->leads ? "leads without" : "has led without", by, index, by);
-}
-
-static void add_dropped(struct node *node, struct health_report *report)
-{
-    struct raft_status status;
-    if (!host_raft(node->host)) return;
-    raft_status(host_raft(node->host), &status);
-    if (status.dropped.index == 0) return;
-    health_report_add(report, "dropped", report->id, false, false,
-                      "may have lost the end of its log: if no leader is elected, start all voters");
 }
 
 /* A repaired difference stays as a note until the node restarts, because its cause may still be there. */
@@ -151,7 +138,7 @@ static void add_undone(struct node *node, struct health_report *report)
     health_report_add(report, "undone", report->id, false, false, "%s", text);
 }
 
-/* Slow disk, slow scripts, and what this node is catching up with. */
+/* Reports a slow disk, slow scripts, and what this node is catching up with. */
 static void add_waits(struct node *node, const struct host_load *load, uint64_t installing_index,
                       struct health_report *report)
 {
@@ -176,39 +163,39 @@ static void add_waits(struct node *node, const struct host_load *load, uint64_t 
                           "is receiving the leader's snapshot at index %" PRIu64, installing_index);
 }
 
-/* Servers whose address is not the configured one, and those that run twice. */
-static void add_places(struct node *node, struct health_report *report)
+/* Reports servers whose address is not the configured one, and those that run twice. */
+static void add_addresses(struct node *node, struct health_report *report)
 {
     for (size_t i = 0; i < report->server_count; i++) {
         struct health_server *server = &report->servers[i];
-        const char *place = host_member_address(node->host, server->id),
-                   *rival = host_duplicate_address(node->host, server->id);
-        if (strcmp(place, server->address) != 0)
+        const char *address = host_member_address(node->host, server->id),
+                   *duplicate = host_duplicate_address(node->host, server->id);
+        if (strcmp(address, server->address) != 0)
             health_report_add(report, "moved", server->id, false, true, "is at %.60s, the configuration says %.60s",
-                              place, server->address);
-        if (rival != NULL)
+                              address, server->address);
+        if (duplicate != NULL)
             health_report_add(report, "copied", server->id, false, false,
-                              "runs twice: another process with this id, at %.60s, was refused", rival);
-        snprintf(server->address, sizeof server->address, "%s", place);
+                              "runs twice: another process with this id, at %.60s, was refused", duplicate);
+        snprintf(server->address, sizeof server->address, "%s", address);
     }
 }
 
-/* The size of the state: its limit is the cluster's, the memory this node's. */
-static void add_room(const struct host_load *load, struct health_report *report)
+/* Reports a state that is close to state_bytes_max, or too large for this node's memory. */
+static void add_state_size(const struct host_load *load, struct health_report *report)
 {
     uint64_t kept = load->state_bytes + load->session_bytes + load->key_bytes, memory = load->memory_bytes;
-    double taken = (double)load->state_bytes / MIB, most = (double)load->state_bytes_max / MIB;
-    if (load->state_bytes_max > 0 && taken * 100 >= most * ROOM_WARNING)
+    double taken = (double)load->state_bytes / MIB, max = (double)load->state_bytes_max / MIB;
+    if (load->state_bytes_max > 0 && taken * 100 >= max * FULL_PERCENT)
         health_report_add(report, "state_bytes", "", false, false,
-                          "the state takes %.1f of %.1f MiB (state_bytes_max, %.0f%%)%s", taken, most,
-                          taken * 100 / most, taken < most ? "" : ": commands that add to it are refused");
+                          "the state takes %.1f of %.1f MiB (state_bytes_max, %.0f%%)%s", taken, max, taken * 100 / max,
+                          taken < max ? "" : ": commands that add to it are refused");
     if (memory > 0 && kept >= memory / 2)
         health_report_add(report, "memory", report->id, false, false,
                           "has %.0f MiB of memory, and the state and kept replies take %.0f%s", (double)memory / MIB,
                           (double)kept / MIB, load->state_bytes_max > 0 ? "" : ": set state_bytes_max");
 }
 
-/* The worst problem of one server, as the leader sees it. */
+/* Reports the worst problem of one server, as the leader sees it. */
 static void add_peer(struct node *node, const struct raft_status *status, const struct raft_peer_status *peer,
                      struct health_report *report)
 {
@@ -239,7 +226,7 @@ static void add_peer(struct node *node, const struct raft_status *status, const 
     }
 }
 
-/* The wall clocks that the leader knows, and the replicated time. */
+/* Reports wall clocks that are off, as far as the leader knows them, and a replicated time that is off. */
 static void add_clocks(struct node *node, struct health_report *report)
 {
     char text[48];
@@ -258,13 +245,28 @@ static void add_clocks(struct node *node, struct health_report *report)
                                  : "it follows a majority's clocks once they have stayed there for a while");
 }
 
-bool tell_health(void *context, struct buffer *out)
+/* Reports servers whose releases differ from this node's, because their states can diverge. */
+static void add_platforms(struct node *node, struct health_report *report)
+{
+    for (size_t i = 0; i < report->server_count; i++) {
+        const char *id = report->servers[i].id;
+        const struct platform *other = host_platform(node->host, id);
+        if (other == NULL) continue;
+        if (strcmp(other->lua, report->lua) != 0)
+            health_report_add(report, "lua", id, false, false,
+                              "has Lua %s, %s has %s: budgets and error texts may differ; install one release",
+                              other->lua, report->id, report->lua);
+        if (strcmp(other->version, report->version) != 0)
+            health_report_add(report, "version", id, false, true, "runs %s, %s runs %s", other->version, report->id,
+                              report->version);
+    }
+}
+
+bool health_write(void *context, struct buffer *out)
 {
     struct node *node = context;
     struct health_report *report = memory_zero(1, sizeof *report);
-    struct raft_status status = {0};
-    const struct raft *raft = host_raft(node->host);
-    if (raft != NULL) raft_status(raft, &status);
+    const struct raft_status status = node_raft_status(node);
     report->wall_ms = net_wall_ms();
     report->leaderless_ms = host_load(node->host).leaderless_us / 1000;
     report->leads = host_is_leader(node->host);
@@ -273,24 +275,26 @@ bool tell_health(void *context, struct buffer *out)
     snprintf(report->lua, sizeof report->lua, "%s", library_lua_release());
     snprintf(report->version, sizeof report->version, "%s", MOONCLAVE_VERSION);
     if (status.configuration != NULL) add_servers(report, status.configuration);
-    add_places(node, report);
+    add_addresses(node, report);
     const struct health_server *leader = health_report_server(report, report->leader);
     if (leader != NULL) snprintf(report->leader_address, sizeof report->leader_address, "%s", leader->address);
-    if (raft == NULL)
+    if (host_raft(node->host) == NULL)
         health_report_add(report, "uninitialized", report->id, true, false,
                           "is not a member yet: it waits for the other nodes of --peers, or to be let in");
     add_own_problems(node, report);
     workers_add_problems(node->workers, report);
     add_loss(node, report);
-    add_dropped(node, report);
+    if (status.dropped.index != 0)
+        health_report_add(report, "dropped", report->id, false, false,
+                          "may have lost the end of its log: if no leader is elected, start all voters");
     add_divergence(node, report);
     add_undone(node, report);
     const struct host_load load = host_load(node->host);
     add_waits(node, &load, status.installing_index, report);
-    add_room(&load, report);
+    add_state_size(&load, report);
     for (size_t i = 0; report->leads && i < status.peer_count; i++) add_peer(node, &status, &status.peers[i], report);
     if (report->leads) add_clocks(node, report);
-    if (report->leads) platform_compare(node, report);
+    if (report->leads) add_platforms(node, report);
     health_report_evaluate(report);
     health_report_write(report, out);
     bool serves = report->health != HEALTH_UNAVAILABLE;

@@ -1,8 +1,10 @@
-/* One function for each subject, one row for each metric. See metrics.h. */
-#include "node/monitor/metrics.h"
+/*
+ * GET /metrics, in the text format of Prometheus (0.0.4). Names begin with moonclave_, times are in seconds, sizes in
+ * bytes, and counters end in _total. There is one function for each subject, and one row for each metric.
+ */
+#include "node/monitor/monitor.h"
 
 #include "base/msgpack/mp.h"
-#include "node/internal.h"
 #include "script/library.h"
 
 #include <dirent.h>
@@ -23,7 +25,7 @@ static const char *const route_names[METRICS_ROUTES] = {
 
 /* ---- the format ---- */
 
-/* A name says what its family is: counters end in _total. All begin with moonclave_. */
+/* Writes the HELP and TYPE lines. The type follows from the name: a counter ends in _total. */
 static void family(struct buffer *out, const char *name, const char *help)
 {
     const char *end = strrchr(name, '_');
@@ -33,7 +35,7 @@ static void family(struct buffer *out, const char *name, const char *help)
     buffer_append_format(out, "# HELP moonclave_%s %s\n# TYPE moonclave_%s %s\n", name, help, name, type);
 }
 
-/* `labels`: like `peer="n2"`, or "". A value in seconds is given in microseconds. */
+/* Writes one sample. `labels` is like `peer="n2"`, or "". A value in seconds is given in microseconds. */
 static void sample(struct buffer *out, const char *name, const char *end, const char *labels, uint64_t value)
 {
     buffer_append_format(out, *labels != 0 ? "moonclave_%s%s{%s} " : "moonclave_%s%s%s ", name, end, labels);
@@ -72,7 +74,7 @@ static void write_histogram(struct buffer *out, const char *name, const char *la
     sample(out, name, "_count", label, count);
 }
 
-/* ---- telling ---- */
+/* ---- the metrics ---- */
 
 /* What a leader knows about the other servers. */
 static void write_peers(const struct raft_status *status, struct buffer *out)
@@ -81,9 +83,9 @@ static void write_peers(const struct raft_status *status, struct buffer *out)
         const char *name, *help;
     } rows[] = {
         {"peer_lag_entries", "entries of this leader's log that the server does not hold"},
-        {"peer_match_index", "the last entry that it is known to hold"},
-        {"peer_in_flight_messages", "appends not answered yet"},
-        {"peer_contact_seconds", "since its last answer; none before its first"},
+        {"peer_match_index", "the last entry that the server is known to hold"},
+        {"peer_in_flight_messages", "append messages that the server has not answered yet"},
+        {"peer_contact_seconds", "time since the server's last answer; absent before its first"},
     };
     uint64_t now_us = net_now_us();
     for (size_t row = 0; row < sizeof rows / sizeof *rows; row++) {
@@ -106,7 +108,7 @@ static void write_clocks(const struct node *node, const struct raft_status *stat
 {
     static const char name[] = "peer_clock_off_seconds";
     const struct raft_configuration *configuration = status->configuration;
-    family(out, name, "how far its wall clock is ahead of a majority's; also of the leader itself");
+    family(out, name, "how far a server's wall clock is ahead of a majority's");
     for (size_t i = 0; configuration != NULL && i < configuration->server_count; i++) {
         int64_t off_ms;
         const char *id = configuration->servers[i].id.text;
@@ -119,10 +121,9 @@ static void write_raft(struct node *node, struct buffer *out)
 {
     static const enum raft_role roles[] = {RAFT_FOLLOWER, RAFT_PRE_CANDIDATE, RAFT_CANDIDATE, RAFT_LEADER};
     const struct raft *raft = host_raft(node->host);
-    struct raft_status status = {0};
-    if (raft != NULL) raft_status(raft, &status);
+    const struct raft_status status = node_raft_status(node);
     /* One series per role, of which one is 1: graphs and alerts need no numbers. */
-    family(out, "role", "1 for the role that this node has; none while it is blank");
+    family(out, "role", "1 for the role that this node has; none while it is uninitialized");
     for (size_t i = 0; i < sizeof roles / sizeof *roles; i++) {
         buffer_append_format(out, "moonclave_role{role=\"%s\"} %d\n", raft_role_name(roles[i]),
                              raft != NULL && status.role == roles[i]);
@@ -131,22 +132,22 @@ static void write_raft(struct node *node, struct buffer *out)
     uint64_t voters = 0, members = configuration != NULL ? configuration->server_count : 0;
     for (uint64_t i = 0; i < members; i++) voters += configuration->servers[i].role == RAFT_VOTER;
     const struct row rows[] = {
-        {"term", "the newest term it knows", status.term},
-        {"leader_known", "1: it knows who leads", !raft_id_none(&status.leader)},
-        {"log_first_index", "the first entry in its log", status.first_index},
-        {"log_last_index", "the last entry in its log", status.last_index},
-        {"log_last_term", "of that entry", status.last_term},
+        {"term", "the newest term that this node knows", status.term},
+        {"leader_known", "1 if this node knows the leader", !raft_id_none(&status.leader)},
+        {"log_first_index", "index of the first entry in the log", status.first_index},
+        {"log_last_index", "index of the last entry in the log", status.last_index},
+        {"log_last_term", "term of the last entry in the log", status.last_term},
         {"commit_index", "the last entry known to be committed", status.commit_index},
-        {"durable_index", "the last entry that is on its disk", status.durable_index},
-        {"applied_index", "the last entry its state machine has applied", host_applied(node->host).index},
-        {"snapshot_index", "the last entry in its newest snapshot; 0: none", status.snapshot_index},
-        {"snapshot_installing", "1: it is receiving the leader's snapshot", status.installing_index != 0},
+        {"durable_index", "the last entry that is on this node's disk", status.durable_index},
+        {"applied_index", "the last entry that the state machine has applied", host_applied(node->host).index},
+        {"snapshot_index", "the last entry in the newest snapshot; 0: none", status.snapshot_index},
+        {"snapshot_installing", "1 while this node receives a snapshot", status.installing_index != 0},
         {"configuration_index", "log index of the configuration in effect", status.configuration_index},
         {"voters", "servers that vote", voters},
         {"learners", "servers that do not vote", members - voters},
-        {"uncommitted_bytes", "proposed by this leader, not yet committed", status.uncommitted_bytes},
-        {"log_tail_bytes", "entries kept in memory", status.tail_bytes},
-        {"disk_full", "1: its disk refuses writes", status.disk_full},
+        {"uncommitted_bytes", "size of the proposed entries that are not committed", status.uncommitted_bytes},
+        {"log_tail_bytes", "size of the entries cached in memory", status.tail_bytes},
+        {"disk_full", "1 while the disk refuses writes", status.disk_full},
     };
     write_rows(out, rows, sizeof rows / sizeof *rows);
     write_peers(&status, out);
@@ -160,50 +161,50 @@ static void write_host(struct node *node, struct buffer *out)
     struct workers_report workers = workers_report(node->workers);
     const struct host_divergence *divergence = host_divergence(node->host);
     const struct row rows[] = {
-        {"ready", "1: it can serve requests",
+        {"ready", "1 if this node can serve requests",
          server_app(node->server)->api_tried && !node->stopping && host_ready(node->host)},
         {"api_workers", "processes that serve api.lua", workers.serving},
-        {"api_requests", "that wait for a handler's answer", workers.requests},
+        {"api_requests", "requests that wait for a handler of api.lua", workers.requests},
         {"api_worker_faults_total", "workers that stalled, crashed or did not start", workers.faults},
-        {"waiting_requests", "not answered yet", load.waiting},
-        {"live_queries", "different ones that clients follow", load.live_views},
-        {"waiting_bytes", "of their bodies", load.waiting_bytes},
-        {"apply_pending_entries", "committed and durable here, not yet applied", load.apply_pending},
+        {"waiting_requests", "requests that are not answered yet", load.waiting},
+        {"live_queries", "distinct live queries that clients follow", load.live_views},
+        {"waiting_bytes", "size of the requests that are not answered yet", load.waiting_bytes},
+        {"apply_pending_entries", "committed and durable entries that are not applied yet", load.apply_pending},
         {"state_bytes", "memory that the app's state takes, as state_bytes_max counts it", load.state_bytes},
-        {"state_bytes_max", "the most it may take; 0: no limit", load.state_bytes_max},
+        {"state_bytes_max", "the limit on state_bytes; 0: no limit", load.state_bytes_max},
         {"timers_pending", "timers that the app has set", load.pending.timers},
         {"expiries_pending", "keys of the state that will expire", load.pending.expiries},
-        {"sessions", "open", load.sessions},
-        {"session_bytes", "replies kept in sessions", load.session_bytes},
-        {"idempotency_keys", "kept", load.keys},
-        {"idempotency_bytes", "keys and replies kept for them", load.key_bytes},
-        {"snapshot_bytes", "of its newest snapshot", load.snapshot_bytes},
-        {"snapshot_log_bytes", "applied since that snapshot", load.log_bytes},
-        {"snapshot_taking", "1: one is being taken", load.snapshot_taking},
+        {"sessions", "open sessions", load.sessions},
+        {"session_bytes", "size of the replies kept in sessions", load.session_bytes},
+        {"idempotency_keys", "idempotency keys that are kept", load.keys},
+        {"idempotency_bytes", "size of the idempotency keys and their replies", load.key_bytes},
+        {"snapshot_bytes", "size of the newest snapshot", load.snapshot_bytes},
+        {"snapshot_log_bytes", "size of the entries applied since the newest snapshot", load.log_bytes},
+        {"snapshot_taking", "1 while a snapshot is being taken", load.snapshot_taking},
         {"proposals_total", "entries proposed here", host.proposals},
-        {"proposal_batches_total", "batches of them", host.propose_steps},
-        {"reads_total", "queries confirmed by a round", host.reads},
-        {"read_rounds_total", "of those rounds", host.read_rounds},
+        {"proposal_batches_total", "batches of proposed entries", host.propose_steps},
+        {"reads_total", "queries for which leadership was confirmed", host.reads},
+        {"read_rounds_total", "rounds that confirmed leadership for queries", host.read_rounds},
         {"live_runs_total", "runs of live queries", host.live_runs},
-        {"entries_applied_total", "by the state machine", host.applied},
-        {"append_messages_total", "sent to followers", host.append_messages},
-        {"append_entries_total", "in those", host.append_entries},
+        {"entries_applied_total", "entries applied to the state machine", host.applied},
+        {"append_messages_total", "append messages sent to followers", host.append_messages},
+        {"append_entries_total", "entries sent to followers", host.append_entries},
         {"forwards_total", "requests passed on to the leader", host.forwards},
-        {"steps_total", "of the core", host.steps},
-        {"leadership_transfers_total", "of leadership, because the disk did not answer", host.transfers},
-        {"slow_writes_total", "that took slow_disk_ms or longer", host.slow_writes},
+        {"steps_total", "steps of the Raft core", host.steps},
+        {"leadership_transfers_total", "leadership transfers because of a slow disk", host.transfers},
+        {"slow_writes_total", "writes that took slow_disk_ms or longer", host.slow_writes},
         {"timers_run_total", "commands that timers have run here", host.timers_run},
-        {"timers_failed_total", "those that failed or refused", host.timers_failed},
+        {"timers_failed_total", "commands of timers that failed or refused", host.timers_failed},
         {"keys_expired_total", "keys of the state that have expired here", host.keys_expired},
         {"clock_entries_total", "entries proposed here only for their time", host.clock_entries},
         {"slow_applies_total", "entries that took slow_apply_ms or longer", host.slow_applies},
         {"state_trusted", "1 while this node answers from its state", divergence->consistency == HOST_CONSISTENT},
-        {"state_agreed_index", "where a majority last had this node's state", divergence->agreed},
+        {"state_agreed_index", "the last index at which a majority had this node's state", divergence->agreed},
         {"state_audits_total", "checks of the state's contents against its hash", divergence->audits},
         {"state_divergences_total", "times that this node's state was found wrong", divergence->found},
-        {"state_repairs_total", "times that it was replaced by the leader's", divergence->repairs},
+        {"state_repairs_total", "times that the state was replaced by the leader's", divergence->repairs},
         {"disk_waits_seconds", "how long the disk has completed nothing while a write waits", load.disk_waits_us},
-        {"leaderless_seconds", "how long it has known no leader", load.leaderless_us},
+        {"leaderless_seconds", "how long this node has known no leader", load.leaderless_us},
         {"replicated_clock_seconds", "the clock that state machines see", load.clock_ms * 1000},
     };
     write_rows(out, rows, sizeof rows / sizeof *rows);
@@ -212,8 +213,8 @@ static void write_host(struct node *node, struct buffer *out)
 void metrics_write_io(struct node *node, struct mp_map *status, struct buffer *out)
 {
     struct net_counters net = net_counters(node->net);
-    struct disk_counters disk = disk_counters(node->disk);
-    struct files_counters files = files_counters(node->files);
+    struct log_thread_counters disk = log_thread_counters(node->log_thread);
+    struct snapshot_thread_counters files = snapshot_thread_counters(node->snapshot_thread);
     const struct server_metrics *server = server_metrics(node->server);
     const struct {
         const char *key; /* in the status */
@@ -222,8 +223,8 @@ void metrics_write_io(struct node *node, struct mp_map *status, struct buffer *o
         {"accepts_failed", {"net_accept_failures_total", "connections that could not be accepted", net.accepts_failed}},
         {"clients", {"clients", "connections of clients", server_clients(node->server)}},
         {"disk_batches", {.value = disk.batches}},
-        {"disk_bytes", {"disk_written_bytes_total", "of log entries", disk.store.bytes}},
-        {"disk_checkpoints", {"disk_checkpoints_total", "of the write-ahead log", disk.store.checkpoints}},
+        {"disk_bytes", {"disk_written_bytes_total", "bytes of log entries written", disk.store.bytes}},
+        {"disk_checkpoints", {"disk_checkpoints_total", "checkpoints of SQLite's WAL", disk.store.checkpoints}},
         {"disk_commits", {"disk_commits_total", "transactions and batches of the journal", disk.store.commits}},
         {"disk_entries", {"disk_entries_total", "log entries written", disk.store.entries}},
         {"disk_entries_per_commit_max", {.value = disk.entries_max}},
@@ -231,20 +232,20 @@ void metrics_write_io(struct node *node, struct mp_map *status, struct buffer *o
         {"disk_rows_inserted", {"disk_rows_inserted_total", "entries written to SQLite", disk.store.inserted}},
         {"disk_rows_trimmed", {"disk_rows_trimmed_total", "entries deleted after a snapshot", disk.store.trimmed}},
         {"disk_writes", {.value = disk.store.writes}},
-        {"net_read_bytes", {"net_read_bytes_total", "from nodes and clients", net.read_bytes}},
-        {"net_reads", {"net_reads_total", "that brought bytes", net.reads}},
+        {"net_read_bytes", {"net_read_bytes_total", "bytes read from sockets", net.read_bytes}},
+        {"net_reads", {"net_reads_total", "socket reads that returned bytes", net.reads}},
         {"net_streams", {"streams", "connections of any kind", net.streams}},
-        {"net_turns", {"turns_total", "of the event loop", net.turns}},
-        {"net_write_bytes", {"net_written_bytes_total", "to them", net.write_bytes}},
+        {"net_turns", {"turns_total", "turns of the event loop", net.turns}},
+        {"net_write_bytes", {"net_written_bytes_total", "bytes written to sockets", net.write_bytes}},
         {"net_writes", {"net_writes_total", "write calls", net.writes}},
-        {"redis_commands", {"redis_commands_total", "read on the Redis port", server->redis_commands}},
-        {"snapshot_jobs", {"snapshot_jobs", "that wait", files.waiting}},
-        {"snapshot_read_bytes", {"snapshot_read_bytes_total", "for others, or to restore", files.read_bytes}},
-        {"snapshot_refusals", {"snapshot_refusals_total", "by a full disk", files.refusals}},
-        {"snapshot_written_bytes", {"snapshot_written_bytes_total", "its own and received", files.written_bytes}},
-        {"snapshots_installed", {"snapshots_installed_total", "that came from a leader", files.installed}},
-        {"snapshots_taken", {"snapshots_taken_total", "by this node", files.taken}},
-        {"tickets", {.value = server->pending}},
+        {"pending_requests", {.value = server->pending}},
+        {"redis_commands", {"redis_commands_total", "commands read on the Redis port", server->redis_commands}},
+        {"snapshot_jobs", {"snapshot_jobs", "jobs that wait for the snapshot thread", files.waiting}},
+        {"snapshot_read_bytes", {"snapshot_read_bytes_total", "bytes read from snapshots", files.read_bytes}},
+        {"snapshot_refusals", {"snapshot_refusals_total", "snapshot jobs refused by a full disk", files.refusals}},
+        {"snapshot_written_bytes", {"snapshot_written_bytes_total", "bytes written to snapshots", files.written_bytes}},
+        {"snapshots_installed", {"snapshots_installed_total", "snapshots received from a leader", files.installed}},
+        {"snapshots_taken", {"snapshots_taken_total", "snapshots taken by this node", files.taken}},
         {"turn_us_max",
          {"turn_longest_seconds", "the longest turn of the last ten to twenty seconds", net.turn_us_max}},
         {"writes_per_turn_max", {.value = net.writes_per_turn_max}},
@@ -281,8 +282,8 @@ static void write_process(struct buffer *out)
     uv_resident_set_memory(&resident);
     getrlimit(RLIMIT_NOFILE, &limit);
     const struct row rows[] = {
-        {"process_resident_memory_bytes", "memory", resident},
-        {"process_open_fds", "file descriptors", open_descriptors()},
+        {"process_resident_memory_bytes", "resident memory", resident},
+        {"process_open_fds", "open file descriptors", open_descriptors()},
         {"process_max_fds", "the limit of open files", (uint64_t)limit.rlim_cur},
         {"process_cpu_seconds_total", "processor time of all threads", metrics_cpu_us()},
         {"blobs", "payloads in memory", blob_count()},
@@ -300,14 +301,14 @@ static void write_series(struct node *node, struct buffer *out)
         snprintf(label, sizeof label, "type=\"%s\"", event_name((enum event_type)i));
         sample(out, "events_total", "", label, events_count(node->server, (enum event_type)i));
     }
-    family(out, "http_responses_total", "by the class of their status");
+    family(out, "http_responses_total", "HTTP responses by the class of their status");
     for (int i = 1; i <= 5; i++) {
         snprintf(label, sizeof label, "code=\"%dxx\"", i);
         sample(out, "http_responses_total", "", label, metrics->responses[i]);
     }
     for (int rpc = 0; rpc <= 1; rpc++) {
         const char *name = rpc ? "rpc_request_duration_seconds" : "http_request_duration_seconds";
-        family(out, name, rpc ? "from a request to its answer" : "from a whole request to its answer");
+        family(out, name, rpc ? "time from a request to its answer" : "time from a whole request to its answer");
         for (int route = 0; route < METRICS_ROUTES; route++) {
             if (rpc && (route == METRICS_APP || route == METRICS_NODE)) continue; /* these are answered at once */
             snprintf(label, sizeof label, "route=\"%s\"", route_names[route]);
@@ -319,17 +320,16 @@ static void write_series(struct node *node, struct buffer *out)
 static void write_timings(struct node *node, struct buffer *out)
 {
     const struct host_timings *timings = host_timings(node->host);
-    struct disk_counters disk = disk_counters(node->disk);
+    struct log_thread_counters disk = log_thread_counters(node->log_thread);
     const struct {
         const char *name, *help;
         const struct histogram *histogram;
     } rows[] = {
-        {"proposal_duration_seconds", "a command done for a client of this node, from arrival to answer",
-         &timings->proposal},
-        {"commit_duration_seconds", "a batch proposed here, until it is committed and durable here", &timings->commit},
-        {"apply_duration_seconds", "one entry in the state machine", &timings->apply},
-        {"read_round_duration_seconds", "until a majority has confirmed a read", &timings->read_round},
-        {"disk_persist_duration_seconds", "one transaction, its sync included", &disk.persist},
+        {"proposal_duration_seconds", "time from a command's arrival to its successful answer", &timings->proposal},
+        {"commit_duration_seconds", "time until a proposed batch is committed and durable here", &timings->commit},
+        {"apply_duration_seconds", "time to apply one entry", &timings->apply},
+        {"read_round_duration_seconds", "time until a majority has confirmed a read", &timings->read_round},
+        {"disk_persist_duration_seconds", "time of one transaction, including its sync", &disk.persist},
     };
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
         family(out, rows[i].name, rows[i].help);
@@ -337,13 +337,13 @@ static void write_timings(struct node *node, struct buffer *out)
     }
 }
 
-bool tell_metrics(void *context, struct buffer *out)
+bool metrics_write(void *context, struct buffer *out)
 {
     struct node *node = context;
     family(out, "info", "the node and its versions");
     buffer_append_format(out, "moonclave_info{id=\"%s\",lua=\"%s\",version=\"%s\"} 1\n", node->options->id,
                          library_lua_release(), MOONCLAVE_VERSION);
-    const struct row uptime = {"uptime_seconds", "since the process was started",
+    const struct row uptime = {"uptime_seconds", "time since the process started",
                                (uv_now(&node->loop) - node->started_ms) * 1000};
     write_rows(out, &uptime, 1);
     write_raft(node, out);

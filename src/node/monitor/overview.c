@@ -4,7 +4,7 @@
  * Only the leader knows lag and commit latency, and a web page may talk to its own node only. So a follower asks the
  * leader with an OVERVIEW_REQUEST frame, and the leader answers with an OVERVIEW_REPLY.
  */
-#include "node/monitor/overview.h"
+#include "node/monitor/monitor.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -13,9 +13,9 @@
 
 #include <string.h>
 
-#define SAMPLE_MS   2000
-#define SAMPLES     150
-#define PATIENCE_MS 500 /* with the leader */
+#define SAMPLE_MS  2000
+#define SAMPLES    150
+#define TIMEOUT_MS 500 /* for the leader's reply */
 
 struct sample {
     uint64_t time_ms, span_ms, commits;
@@ -23,21 +23,14 @@ struct sample {
 };
 
 struct overview {
-    uv_timer_t sampler, patience;
+    uv_timer_t sampler, timeout;
     struct sample samples[SAMPLES];
     uint64_t taken;
     uint64_t last_ms; /* when the next two were read; 0: the node has not been ready yet */
     raft_index commit_index;
     struct histogram latency;
-    struct buffer waiting; /* the tickets of clients, each a uint64_t */
+    struct buffer waiting; /* the request ids of clients, each a uint64_t */
 };
-
-static struct raft_status status_of(const struct node *node)
-{
-    struct raft_status status = {0};
-    if (host_raft(node->host) != NULL) raft_status(host_raft(node->host), &status);
-    return status;
-}
 
 /* ---- the last minutes ---- */
 
@@ -46,7 +39,7 @@ static void take_sample(uv_timer_t *timer)
     struct node *node = timer->data;
     struct overview *overview = node->overview;
     if (overview->last_ms == 0 && !host_ready(node->host)) return; /* the old log would count as new commits */
-    uint64_t now_ms = uv_now(&node->loop), index = status_of(node).commit_index;
+    uint64_t now_ms = uv_now(&node->loop), index = node_raft_status(node).commit_index;
     struct histogram since = host_timings(node->host)->commit;
     for (size_t i = 0; i < HISTOGRAM_BUCKETS; i++) since.counts[i] -= overview->latency.counts[i];
     if (overview->last_ms != 0)
@@ -63,7 +56,7 @@ static void write_view(struct node *node, struct buffer *out)
     const struct overview *overview = node->overview;
     uint64_t count = overview->taken < SAMPLES ? overview->taken : SAMPLES;
     struct mp_map view = mp_map_begin(out);
-    tell_health(node, mp_put(&view, "health"));
+    health_write(node, mp_put(&view, "health"));
     host_members(node->host, mp_put(&view, "members"));
     mp_write_array(mp_put(&view, "samples"), (uint32_t)count);
     for (uint64_t i = overview->taken - count; i < overview->taken; i++) {
@@ -85,9 +78,9 @@ static void answer_all(struct node *node, struct slice leader)
 {
     struct buffer waiting = node->overview->waiting, out = {0};
     node->overview->waiting = (struct buffer){0};
-    uv_timer_stop(&node->overview->patience);
+    uv_timer_stop(&node->overview->timeout);
     struct mp_map map = mp_map_begin(&out);
-    if (status_of(node).role == RAFT_LEADER)
+    if (node_raft_status(node).role == RAFT_LEADER)
         write_view(node, mp_put(&map, "leader"));
     else
         mp_write_raw(mp_put(&map, "leader"), leader);
@@ -100,7 +93,7 @@ static void answer_all(struct node *node, struct slice leader)
     buffer_deinit(&out);
 }
 
-static void give_up(uv_timer_t *timer)
+static void timed_out(uv_timer_t *timer)
 {
     answer_all(timer->data, slice_of(&nil, 1));
 }
@@ -109,53 +102,45 @@ void overview_begin(void *context, struct web_connection *connection)
 {
     struct node *node = context;
     struct overview *overview = node->overview;
-    struct raft_status status = status_of(node);
+    struct raft_status status = node_raft_status(node);
     uint64_t number = web_wait(connection);
     buffer_append(&overview->waiting, &number, sizeof number);
     if (overview->waiting.size > sizeof number) return; /* the leader has been asked already */
     bool follows = status.role != RAFT_LEADER && !raft_id_none(&status.leader);
     if (follows) (void)peers_send_frame(node, &status.leader, &(struct wire_frame){.type = WIRE_OVERVIEW_REQUEST});
-    uv_timer_start(&overview->patience, give_up, follows ? PATIENCE_MS : 0, 0);
+    uv_timer_start(&overview->timeout, timed_out, follows ? TIMEOUT_MS : 0, 0);
 }
 
-void overview_receive_request(struct node *node, const char *from)
+void overview_receive_request(struct node *node, const struct raft_id *from)
 {
-    if (status_of(node).role != RAFT_LEADER) return;
-    const struct raft_id id = raft_id_of(from);
+    if (node_raft_status(node).role != RAFT_LEADER) return;
     struct buffer view = {0};
     write_view(node, &view);
     const struct wire_frame frame = {WIRE_OVERVIEW_REPLY, .overview_reply = {buffer_slice(&view)}};
-    (void)peers_send_frame(node, &id, &frame);
+    (void)peers_send_frame(node, from, &frame);
     buffer_deinit(&view);
 }
 
-void overview_receive_reply(struct node *node, const char *from, struct slice view)
+void overview_receive_reply(struct node *node, const struct raft_id *from, struct slice view)
 {
-    const struct raft_status status = status_of(node);
-    if (strcmp(from, status.leader.text) == 0) answer_all(node, view);
+    const struct raft_status status = node_raft_status(node);
+    if (raft_id_equal(from, &status.leader)) answer_all(node, view);
 }
 
-/* ---- life ---- */
+/* ---- opening and closing ---- */
 
 void overview_open(struct node *node)
 {
     struct overview *overview = node->overview = memory_zero(1, sizeof *overview);
     uv_timer_init(&node->loop, &overview->sampler);
-    uv_timer_init(&node->loop, &overview->patience);
-    overview->sampler.data = overview->patience.data = node;
+    uv_timer_init(&node->loop, &overview->timeout);
+    overview->sampler.data = overview->timeout.data = node;
     uv_timer_start(&overview->sampler, take_sample, SAMPLE_MS, SAMPLE_MS);
-}
-
-static void closed(uv_handle_t *timer)
-{
-    struct overview *overview = ((struct node *)timer->data)->overview;
-    timer->data = NULL;
-    if (overview->sampler.data == NULL && overview->patience.data == NULL) memory_free(overview);
 }
 
 void overview_close(struct node *node)
 {
     buffer_deinit(&node->overview->waiting);
-    uv_close((uv_handle_t *)&node->overview->sampler, closed);
-    uv_close((uv_handle_t *)&node->overview->patience, closed);
+    uv_close((uv_handle_t *)&node->overview->sampler, NULL);
+    uv_close((uv_handle_t *)&node->overview->timeout, NULL);
 }

@@ -1,14 +1,15 @@
 /*
- * What a node says about itself: the host's status map with the node's own keys at their sorted places, so that the
- * result is one canonical value.
+ * GET /v1/status: the host's status map, merged with the node's own keys in sorted order, so that the result is one
+ * canonical value.
  */
+#include "node/monitor/monitor.h"
+
 #include "base/msgpack/mp.h"
-#include "node/internal.h"
 
 struct status {
     struct mp_map map;
     struct mp_reader host; /* the pairs of the host's map that are not copied yet */
-    uint32_t left;         /* ... how many */
+    uint32_t left;         /* how many pairs those are */
 };
 
 /* Copies the host's pairs whose keys come before `key`; null: all that are left. */
@@ -40,7 +41,7 @@ static void write_address(struct buffer *out, const char *address)
         mp_write_nil(out);
 }
 
-bool tell_status(void *context, struct buffer *out)
+bool status_write(void *context, struct buffer *out)
 {
     struct node *node = context;
     struct buffer host = {0};

@@ -2,20 +2,20 @@
  * Frames out of a stream. Only an APPEND with entries is copied: they stay in the tail of the log after the
  * memory of the stream is reused, and share one blob. All other frames are read in place.
  */
-#include "node/peer/outgoing.h"
+#include "node/peer/peers.h"
 
 #include "base/types/batch.h"
 
 #include <string.h>
 
-#define AT_TYPE    4    /* in a frame's header */
-#define REPLY_ROOM 4096 /* for what a frame and a batch add to a reply */
+#define AT_TYPE        4    /* in a frame's header */
+#define REPLY_OVERHEAD 4096 /* for what a frame and a batch add to a reply */
 
 /* The app decides how large a reply is. A node that refused one would ask again, and break the connection again. */
 static size_t frame_bytes_max(const struct node *node, struct slice input)
 {
     const struct settings *settings = &node->options->settings;
-    size_t reply = settings->block_bytes_max + BATCH_REPLY_BYTES + REPLY_ROOM;
+    size_t reply = settings->block_bytes_max + BATCH_REPLY_BYTES + REPLY_OVERHEAD;
     unsigned type = input.size > AT_TYPE ? input.data[AT_TYPE] : 0;
     bool replies = type == WIRE_FORWARD_REPLY || type == WIRE_OVERVIEW_REPLY;
     return replies && reply > settings->frame_bytes_max ? reply : settings->frame_bytes_max;
@@ -55,11 +55,11 @@ bool frames_read(struct node *node, struct net_stream **stream, bool *magic_seen
         struct wire_frame frame;
         struct blob *blob;
         size_t size;
-        bool fine = next_frame(node, *stream, magic_seen, &frame, &size, &blob, error) == ERROR_OK;
-        if (fine && size == 0) return true;
-        fine = fine && take(context, &frame, error);
-        if (fine && *stream != NULL) net_stream_consume(*stream, size);
+        bool ok = next_frame(node, *stream, magic_seen, &frame, &size, &blob, error) == ERROR_OK;
+        if (ok && size == 0) return true;
+        ok = ok && take(context, &frame, error);
+        if (ok && *stream != NULL) net_stream_consume(*stream, size);
         blob_unref(blob);
-        if (!fine || *stream == NULL) return fine;
+        if (!ok || *stream == NULL) return ok;
     }
 }

@@ -7,7 +7,7 @@
  * HELLO_REFUSED. Nothing else is sent before the answer is accepted: Raft sends again. incoming.c has the other
  * direction.
  */
-#include "node/peer/outgoing.h"
+#include "node/peer/peers.h"
 
 #include "base/memory.h"
 
@@ -15,7 +15,7 @@
 #include <stdio.h>
 #include <string.h>
 
-/* ---- what the host has to say ---- */
+/* ---- sending ---- */
 
 static struct outgoing *peers_find(struct peers *peers, const struct raft_id *id)
 {
@@ -26,14 +26,14 @@ static struct outgoing *peers_find(struct peers *peers, const struct raft_id *id
 }
 
 /* Messages to a node that does not read them are dropped instead of using up memory: Raft sends them again. */
-static bool room_for(struct outgoing *peer)
+static bool can_queue(struct outgoing *peer)
 {
     struct node *node = peer->node;
     if (net_stream_queued(peer->stream) <= node->options->settings.peer_queue_bytes_max) return true;
     if (net_may_log(node->net, &peer->gate, NULL))
         log_write(LOG_LEVEL_WARN, "net", "%s at %s does not read: messages to it are dropped", peer->id.text,
                   peer->address);
-    net_defer(node->net, &peer->later);
+    net_defer(node->net, &peer->report);
     return false;
 }
 
@@ -41,7 +41,7 @@ bool peers_send_frame(void *context, const struct raft_id *to, const struct wire
 {
     struct node *node = context;
     struct outgoing *peer = peers_find(node->peers, to);
-    if (peer == NULL || !peer->ready || !room_for(peer)) return false;
+    if (peer == NULL || !peer->ready || !can_queue(peer)) return false;
     wire_encode(frame, net_stream_output(peer->stream));
     return true;
 }
@@ -62,14 +62,14 @@ void peers_send(void *node, const struct raft_message *message)
 /* The request was certainly not done: the host learns this after it has returned. */
 static void return_forward(void *context)
 {
-    struct later_bytes *unsent = context;
+    struct deferred_bytes *unsent = context;
     struct node *node = unsent->node;
     struct identity to = {0};
     struct buffer body = {0};
     memcpy(to.id, unsent->bytes.data, unsent->bytes.size);
     reply_write_error(&body, ERROR_UNAVAILABLE, "the leader cannot be reached from this node: try again");
     const struct reply reply = {ERROR_UNAVAILABLE, buffer_slice(&body)};
-    if (node->peers != NULL) host_forward_reply(node->host, &to, unsent->number, &reply);
+    if (node->peers != NULL) host_forward_reply(node->host, &to, unsent->request_id, &reply);
     buffer_deinit(&body);
     memory_free(unsent);
 }
@@ -77,8 +77,7 @@ static void return_forward(void *context)
 void peers_forward(void *node, const struct raft_id *to, uint64_t request_id, const struct request *request)
 {
     const struct wire_frame frame = {.type = WIRE_FORWARD, .forward = {request_id, *request}};
-    if (!peers_send_frame(node, to, &frame))
-        node_later_bytes(node, return_forward, request_id, ERROR_UNAVAILABLE, slice_text(to->text));
+    if (!peers_send_frame(node, to, &frame)) node_defer_bytes(node, return_forward, request_id, slice_text(to->text));
 }
 
 /* If the reply is not sent, the client will be told that the outcome is unknown. */
@@ -97,7 +96,7 @@ void peers_send_state_note(void *node, const struct raft_id *to, struct slice no
     (void)peers_send_frame(node, to, &(struct wire_frame){WIRE_STATE_NOTE, .state_note = {note}});
 }
 
-void peers_hello_again(struct node *node)
+void peers_resend_hello(struct node *node)
 {
     struct peers *peers = node->peers;
     for (size_t i = 0; i < peers->count; i++) {
@@ -105,7 +104,7 @@ void peers_hello_again(struct node *node)
         struct outgoing *peer = peers->outgoing[i];
         if (peer->stream != NULL) peers_write_hello(node, net_stream_output(peer->stream));
     }
-    incoming_hello_again(node);
+    incoming_resend_hello(node);
 }
 
 void peers_write_hello(struct node *node, struct buffer *out)
@@ -115,7 +114,7 @@ void peers_write_hello(struct node *node, struct buffer *out)
     wire_encode(&frame, out);
 }
 
-void peers_hurry(struct node *node, const struct hello *hello)
+void peers_retry_now(struct node *node, const struct hello *hello)
 {
     struct peers *peers = node->peers;
     for (size_t i = 0; i < peers->count; i++) {
@@ -125,7 +124,7 @@ void peers_hurry(struct node *node, const struct hello *hello)
     }
 }
 
-static void tell_lost(void *context)
+static void report_lost(void *context)
 {
     struct outgoing *peer = context;
     host_peer_lost(peer->node->host, &peer->id);
@@ -140,7 +139,8 @@ static void disconnect(struct outgoing *peer)
     peer->ready = false;
 }
 
-/* A hint has led to a node that is already connected: a second connection would replace the first one there. */
+/* Gives up a hint that has led to a node that is already connected: there a second connection would replace the first.
+ */
 static bool retire(struct outgoing *peer)
 {
     if (!peer->hint || peer->connection == NULL || raft_id_none(&peer->id) ||
@@ -162,7 +162,7 @@ static void attempt_failed(void *context, const char *why)
 }
 
 /* The connection is useless: closes it, to try again later, and logs the reason from time to time. */
-static void give_up(struct outgoing *peer, enum log_level level, const char *why)
+static void drop_connection(struct outgoing *peer, enum log_level level, const char *why)
 {
     bool was_ready = peer->ready;
     if (level == LOG_LEVEL_DEBUG || net_may_log(peer->node->net, &peer->gate, why))
@@ -175,11 +175,11 @@ static void give_up(struct outgoing *peer, enum log_level level, const char *why
 
 static void silent(void *context)
 {
-    give_up(context, LOG_LEVEL_WARN, "a program accepts connections there, but does not answer as a node");
+    drop_connection(context, LOG_LEVEL_WARN, "a program accepts connections there, but does not answer as a node");
 }
 
 /* A node that still has its own connection to this one is alive: it may have another address, or be stopping. */
-static void vacant(void *context)
+static void connection_refused(void *context)
 {
     struct outgoing *peer = context;
     if (!incoming_from(peer->node, &peer->id)) host_peer_gone(peer->node->host, &peer->id);
@@ -189,42 +189,42 @@ static void outgoing_free(struct outgoing *peer)
 {
     if (peer == NULL) return;
     outgoing_free(peer->next);
-    net_cancel_deferred(peer->node->net, &peer->later);
+    net_cancel_deferred(peer->node->net, &peer->report);
     net_stream_close(peer->stream);
     net_peer_close(peer->connection);
     memory_free(peer);
 }
 
-/* What the former one has been given is still sent. */
-static void take_place(struct outgoing *peer)
+/* Replaces the connection that has the old secret. Its queued messages are still sent.  */
+static void replace_previous(struct outgoing *peer)
 {
-    struct outgoing *former = peer->former, **at = peer->node->peers->outgoing;
-    peer->former = former->next = NULL;
-    peer->hint = former->hint;
-    while (*at != former) at++;
+    struct outgoing *previous = peer->previous, **at = peer->node->peers->outgoing;
+    peer->previous = previous->next = NULL;
+    peer->hint = previous->hint;
+    while (*at != previous) at++;
     *at = peer;
-    if (former->stream != NULL) net_stream_finish(former->stream);
-    former->stream = NULL;
-    outgoing_free(former);
+    if (previous->stream != NULL) net_stream_finish(previous->stream);
+    previous->stream = NULL;
+    outgoing_free(previous);
 }
 
-static void greeted(struct outgoing *peer, const struct hello *hello)
+static void hello_received(struct outgoing *peer, const struct hello *hello)
 {
     struct node *node = peer->node;
     struct error error = {.text = ""};
     if (strcmp(hello->identity.id, node->options->id) == 0) {
-        give_up(peer, LOG_LEVEL_WARN,
-                "it has this node's id: either the address leads back here, or two nodes have the same id");
+        drop_connection(peer, LOG_LEVEL_WARN,
+                        "it has this node's id: either the address leads back here, or two nodes have the same id");
         return;
     }
     enum error_code code = host_receive_hello(node->host, hello, &error);
     if (code != ERROR_OK) {
-        give_up(peer, code == ERROR_UNAVAILABLE ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, error.text);
+        drop_connection(peer, code == ERROR_UNAVAILABLE ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, error.text);
         return;
     }
     if (!raft_id_none(&peer->id) && strcmp(hello->identity.id, peer->id.text) != 0) {
         error_set(&error, ERROR_ID_MISMATCH, "another node answers at this address: %s", hello->identity.id);
-        give_up(peer, LOG_LEVEL_WARN, error.text); /* the host has noted where that node is */
+        drop_connection(peer, LOG_LEVEL_WARN, error.text); /* the host has noted where that node is */
         return;
     }
     if (raft_id_none(&peer->id)) peer->id = raft_id_of(hello->identity.id);
@@ -234,7 +234,7 @@ static void greeted(struct outgoing *peer, const struct hello *hello)
     peer->ready = true;
     peer->failed_before = false;
     net_peer_confirm(peer->connection);
-    if (peer->former != NULL) take_place(peer);
+    if (peer->previous != NULL) replace_previous(peer);
     if (!first) return;
     server_peer_connected(node->server, &peer->id);
     host_peer_reached(node->host, &peer->id);
@@ -242,24 +242,24 @@ static void greeted(struct outgoing *peer, const struct hello *hello)
 
 static void refused(struct outgoing *peer, const struct wire_frame *frame)
 {
-    struct error why, told;
+    struct error why, reason;
     enum error_code code = frame->refused.code;
     int size = (int)(frame->refused.text.size < ERROR_TEXT_MAX ? frame->refused.text.size : ERROR_TEXT_MAX);
-    error_set(&told, code, "%.*s", size, (const char *)frame->refused.text.data);
-    error_set(&why, code, "it refuses this node: %s", told.text);
-    give_up(peer, code == ERROR_UNAVAILABLE ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, why.text);
-    host_refused(peer->node->host, &peer->id, code, told.text);
+    error_set(&reason, code, "%.*s", size, (const char *)frame->refused.text.data);
+    error_set(&why, code, "it refuses this node: %s", reason.text);
+    drop_connection(peer, code == ERROR_UNAVAILABLE ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, why.text);
+    host_refused(peer->node->host, &peer->id, code, reason.text);
 }
 
 static bool frame_received(void *context, const struct wire_frame *frame, struct error *error)
 {
     (void)error;
     if (frame->type == WIRE_HELLO)
-        greeted(context, &frame->hello);
+        hello_received(context, &frame->hello);
     else if (frame->type == WIRE_HELLO_REFUSED)
         refused(context, frame);
     else
-        give_up(context, LOG_LEVEL_WARN, "it sent a message on a connection that only this node may use");
+        drop_connection(context, LOG_LEVEL_WARN, "it sent a message on a connection that only this node may use");
     return true;
 }
 
@@ -268,7 +268,7 @@ static void received(void *context)
     struct outgoing *peer = context;
     struct error error;
     if (!frames_read(peer->node, &peer->stream, &peer->magic_seen, frame_received, peer, &error))
-        give_up(peer, LOG_LEVEL_WARN, error.text);
+        drop_connection(peer, LOG_LEVEL_WARN, error.text);
 }
 
 static void closed(void *context, const char *why)
@@ -291,18 +291,18 @@ static void connected(void *context, struct net_stream *stream)
 {
     struct outgoing *peer = context;
     struct node *node = peer->node;
-    uint64_t patience_ms = node->options->settings.election_timeout_ms * 2;
+    uint64_t timeout_ms = node->options->settings.election_timeout_ms * 2;
     peer->stream = stream;
     peer->ready = peer->magic_seen = false;
     net_stream_bind(stream, &stream_events, peer);
     struct tls *tls = auth_connect(node->server);
     if (tls != NULL) net_stream_secure(stream, tls);
-    net_stream_set_ack_timeout(stream, patience_ms < GIVE_UP_MS_MIN ? GIVE_UP_MS_MIN : (unsigned)patience_ms);
+    net_stream_set_ack_timeout(stream, timeout_ms < ACK_TIMEOUT_MS_MIN ? ACK_TIMEOUT_MS_MIN : (unsigned)timeout_ms);
     buffer_append_text(net_stream_output(stream), WIRE_MAGIC);
     peers_write_hello(node, net_stream_output(stream));
 }
 
-static const struct net_peer_events peer_events = {connected, attempt_failed, silent, vacant};
+static const struct net_peer_events peer_events = {connected, attempt_failed, silent, connection_refused};
 
 static struct outgoing *outgoing_new(struct node *node, const struct host_peer *wanted)
 {
@@ -311,10 +311,9 @@ static struct outgoing *outgoing_new(struct node *node, const struct host_peer *
     uint16_t port = 0;
     bool valid = raft_address_split(wanted->address, host, &port);
     assert(valid); /* the host has checked it */
-    (void)valid;
     peer->node = node;
     peer->id = wanted->id;
-    peer->later = (struct deferred){.run = tell_lost, .context = peer};
+    peer->report = (struct deferred){.run = report_lost, .context = peer};
     snprintf(peer->address, sizeof peer->address, "%s", wanted->address);
     uint64_t seed = hash_seeded(wanted->address, strlen(wanted->address), net_now_us());
     peer->connection = net_peer_new(node->net, host, port, seed, &peer_events, peer);
@@ -323,7 +322,7 @@ static struct outgoing *outgoing_new(struct node *node, const struct host_peer *
 
 /* ---- the nodes that the host wants ---- */
 
-/* Removes it from the old list. */
+/* Finds the existing connection for a wanted peer, and removes it from the old list. */
 static struct outgoing *find_kept(struct peers *peers, const struct host_peer *wanted)
 {
     for (size_t i = 0; i < peers->count; i++) {
@@ -358,9 +357,7 @@ static void set_peers(struct node *node, const struct host_peer *list, size_t co
         peer->hint = raft_id_none(&list[i].id);
         kept[kept_count++] = peer;
     }
-    for (size_t i = 0; i < peers->count; i++) {
-        if (peers->outgoing[i] != NULL) outgoing_free(peers->outgoing[i]);
-    }
+    for (size_t i = 0; i < peers->count; i++) outgoing_free(peers->outgoing[i]);
     memory_free(peers->outgoing);
     peers->outgoing = kept;
     peers->count = kept_count;
@@ -380,34 +377,34 @@ void peers_renew(void *context)
         struct host_peer same = {.id = peer->id};
         snprintf(same.address, sizeof same.address, "%s", peer->address);
         peer->next = outgoing_new(node, &same);
-        peer->next->former = peer;
+        peer->next->previous = peer;
     }
 }
 
-void peers_dismiss(void *context)
+void peers_close_revoked(void *context)
 {
     struct node *node = context;
     struct peers *peers = node->peers;
     for (size_t i = 0; i < peers->count; i++) {
         struct outgoing *peer = peers->outgoing[i];
         if (peer->stream != NULL && !auth_accepts(node->server, net_stream_credential(peer->stream)))
-            give_up(peer, LOG_LEVEL_WARN, "its secret is no longer accepted here");
+            drop_connection(peer, LOG_LEVEL_WARN, "its secret is no longer accepted here");
     }
-    incoming_dismiss(node);
+    incoming_close_revoked(node);
 }
 
 static void set_wanted(void *context)
 {
     struct peers *peers = context;
     set_peers(peers->node, peers->wanted, peers->wanted_count);
-    peers_hello_again(peers->node); /* the hello has changed, too */
+    peers_resend_hello(peers->node); /* the hello has changed, too */
 }
 
 void peers_open(struct node *node)
 {
     node->peers = memory_zero(1, sizeof *node->peers);
     node->peers->node = node;
-    node->peers->set_later = (struct deferred){.run = set_wanted, .context = node->peers};
+    node->peers->apply_wanted = (struct deferred){.run = set_wanted, .context = node->peers};
 }
 
 void peers_close(struct node *node)
@@ -415,7 +412,7 @@ void peers_close(struct node *node)
     struct peers *peers = node->peers;
     set_peers(node, NULL, 0);
     incoming_close_all(node);
-    net_cancel_deferred(node->net, &peers->set_later);
+    net_cancel_deferred(node->net, &peers->apply_wanted);
     memory_free(peers->outgoing);
     memory_free(peers->wanted);
     wire_entries_deinit(&peers->entries);
@@ -423,12 +420,12 @@ void peers_close(struct node *node)
     node->peers = NULL;
 }
 
-void peers_want(void *context, const struct host_peer *list, size_t count)
+void peers_set(void *context, const struct host_peer *list, size_t count)
 {
     struct node *node = context;
     struct peers *peers = node->peers;
     peers->wanted = memory_resize(peers->wanted, count + 1, sizeof *peers->wanted);
     memcpy(peers->wanted, list, count * sizeof *list);
     peers->wanted_count = count;
-    net_defer(node->net, &peers->set_later);
+    net_defer(node->net, &peers->apply_wanted);
 }

@@ -1,13 +1,13 @@
-/* What peers.c (connections we opened), incoming.c (theirs) and frames.c (bytes to frames) share. */
-#ifndef MOONCLAVE_NODE_PEER_OUTGOING_H
-#define MOONCLAVE_NODE_PEER_OUTGOING_H
+/* Declarations that outgoing.c, incoming.c and frames.c share. */
+#ifndef MOONCLAVE_NODE_PEER_PEERS_H
+#define MOONCLAVE_NODE_PEER_PEERS_H
 
 #include "base/hash.h"
 #include "node/internal.h"
 #include "protocol/wire/wire.h"
 
 /* Messages that a node does not acknowledge for this long are sent on a new connection. */
-#define GIVE_UP_MS_MIN 1000
+#define ACK_TIMEOUT_MS_MIN 1000
 
 struct outgoing {
     struct node *node;
@@ -19,8 +19,8 @@ struct outgoing {
     bool magic_seen;
     bool ready; /* its hello was accepted: messages may be sent */
     bool failed_before;
-    struct outgoing *next, *former; /* next: takes the place of this one when it is ready, and has it as `former` */
-    struct deferred later;          /* messages were dropped: tells the host */
+    struct outgoing *next, *previous; /* after a change of secret, `next` replaces this connection once it is ready */
+    struct deferred report;           /* tells the host that messages were dropped */
     struct log_gate gate;
 };
 
@@ -30,22 +30,22 @@ struct peers {
     struct node *node;
     struct outgoing **outgoing;
     size_t count;
-    struct incoming *incoming;
-    struct host_peer *wanted; /* by the host; connected once it has returned */
+    LIST_HEAD(, incoming) incoming; /* newest first */
+    struct host_peer *wanted;       /* the list that the host has set; it is applied after the host has returned */
     size_t wanted_count;
-    struct deferred set_later;
+    struct deferred apply_wanted;
     struct wire_entries entries; /* reused for every frame decoded */
     struct log_gate gate;
-    struct log_gate refusals[8]; /* by the text */
+    struct log_gate refusals[8]; /* chosen by the hash of the text */
 };
 
 void peers_write_hello(struct node *node, struct buffer *out);
-void peers_hurry(struct node *node, const struct hello *hello); /* this node is there: connect now */
+void peers_retry_now(struct node *node, const struct hello *hello); /* its sender is up, so skip the backoff */
 
 bool incoming_from(const struct node *node, const struct raft_id *id); /* has that node a connection to this one? */
 void incoming_close_all(struct node *node);
-void incoming_hello_again(struct node *node);
-void incoming_dismiss(struct node *node);
+void incoming_resend_hello(struct node *node);
+void incoming_close_revoked(struct node *node);
 
 /* ---- frames.c: a stream as a sequence of frames ---- */
 
