@@ -1,0 +1,77 @@
+-- Waiting requests: their deadlines, their order and their memory.
+local world = require "host.world"
+
+describe("the deadlines of many", function()
+  it("come in their order, whatever the order of asking and answering", function()
+    local w <close> = world.elected()
+    w:isolate "n1"
+    local due, asked = {}, {}
+    for i = 1, 200 do
+      local ms = (i * 7919) % 500 + 1
+      local t = w.n1:submit("x", { timeout_ms = ms })
+      asked[#asked + 1] = { request_id = t, ms = ms }
+    end
+    w.n1:turn()
+    for i = 1, 200, 3 do
+      w.n1.host:cancel(asked[i].request_id)
+      asked[i].cancelled = true
+    end
+    local began = w.now
+    for step = 50, 500, 50 do
+      w:advance(50)
+      for _, a in ipairs(asked) do
+        local over = began + a.ms * 1000 <= w.now
+        local expected = not a.cancelled and over and "timeout" or nil
+        assert.are.equal(expected, w.n1:answer(a.request_id), a.ms .. " at " .. step)
+      end
+    end
+    assert.are.same({}, due)
+    assert.are.equal(0, w.n1.host:status().waiting)
+  end)
+end)
+
+describe("memory", function()
+  it("of every request is given back", function()
+    local before = world.host.blobs()
+    do
+      local w <close> = world.elected()
+      for _ = 1, 20 do
+        for i = 1, 50 do w.n1:submit(("x"):rep(i * 37)) end
+        w:settle()
+      end
+      w:isolate "n1"
+      for i = 1, 50 do w.n1:submit(("x"):rep(i * 370)) end -- these wait when the host is freed
+      w.n1:turn()
+    end
+    assert.are.equal(before, world.host.blobs())
+  end)
+end)
+
+describe("deadlines", function()
+  it("come in their order: the timer is set for the first, whenever that came", function()
+    local w <close> = world.new { nodes = 3 }
+    w:bootstrap()
+    local now = w.now
+    for _, ms in ipairs { 50, 20, 80, 10, 90, 30, 70 } do
+      w.n1:submit("x", { timeout_ms = ms })
+      w.n1:turn()
+    end
+    assert.equal(now + 10000, w.n1.timer)
+    w.n1:submit("x", { timeout_ms = 5000 })
+    w.n1:turn()
+    assert.equal(now + 10000, w.n1.timer)
+  end)
+end)
+
+describe("requests with one deadline", function()
+  it("are told in the order in which they came", function()
+    local w <close> = world.new { nodes = 3 }
+    w:bootstrap()
+    local request_ids = {}
+    for i = 1, 9 do request_ids[i] = w.n1:submit("x", { timeout_ms = 10 }) end
+    w.n1:turn()
+    w.now = w.now + 10000
+    w.n1:turn()
+    assert.same(request_ids, w.n1.reply_order)
+  end)
+end)

@@ -1,0 +1,482 @@
+-- Admin requests: their arguments, changes of membership by an operator, and leadership transfers.
+local base = require "native.base"
+local expect = require "support.expect"
+local formats = require "native.formats"
+local members = require "host.members_support"
+local world = require "host.world"
+
+local newcomer, roles, done = members.newcomer, members.roles, members.done
+local cluster = world.cluster
+local CONFIGURATION = 1 -- a type of entries
+
+local function order(w, action, arguments)
+  return done(w, w.n1, w.n1:admin(action, arguments))
+end
+
+-- The configuration that a node's disk ends with, its servers by id, and its index.
+local function configuration(node)
+  for i = #node.disk.entries, 1, -1 do
+    local entry = formats.entry_decode(node.disk.entries[i])
+    if entry.type == CONFIGURATION then return formats.configuration_decode(entry.payload), i end
+  end
+  return formats.configuration_decode(node.disk.configuration), 0
+end
+
+local function server(node, id)
+  for _, found in ipairs(configuration(node).servers) do
+    if found.id == id then return found end
+  end
+end
+
+local function role(node, id)
+  for _, member in ipairs(node.host:members()) do if member.id == id then return member.role end end
+end
+
+local function address(id) return "127.0.0.1:" .. 5000 + tonumber(id:match "%d+") end
+
+describe("an operator", function()
+  it("adds a server that waits to join, as a learner that stays one", function()
+    local w <close> = cluster()
+    local t = w.n2:admin("add", { id = "n5", address = "127.0.0.1:5005", learner = true, labels = { zone = "a" } })
+    w:advance(200)
+    assert.is_nil(w.n2:told(t)) -- nobody knows who n5 is yet
+    w:add("n5", { address = "127.0.0.1:5005", join = { w.peers[1] } })
+    w.n5:start()
+    assert(w:connect("n1", "n5"))
+    w:connect_all()
+    assert.are.equal("ok", (done(w, w.n2, t)))
+    w:advance(3000)
+    assert.are.equal("n1 voter, n2 voter, n3 voter, n5 learner", roles(w.n1))
+    t = w.n1:admin("promote", { id = "n5" })
+    assert.are.equal("ok", (done(w, w.n1, t)))
+    w:advance(500)
+    assert.are.equal("n1 voter, n2 voter, n3 voter, n5 voter", roles(w.n5))
+    t = w.n1:admin("demote", { id = "n5" })
+    assert.are.equal("ok", (done(w, w.n1, t)))
+    assert.are.equal("n1 voter, n2 voter, n3 voter, n5 learner", roles(w.n1))
+  end)
+
+  it("who adds a server that is not there is told so in the end, by whichever node is asked", function()
+    local w <close> = cluster()
+    for _, node in ipairs { w.n1, w.n2 } do
+      local t = node:admin("add", { id = "n5", address = "127.0.0.1:5005" }, { timeout_ms = 1000 })
+      w:advance(1200)
+      local code, body = node:told(t)
+      assert.are.equal("unavailable", code)
+      assert.matches("start it with %-%-join", body.message)
+    end
+  end)
+
+  it("removes a follower, which is told, stops and is refused when it comes back", function()
+    local w <close> = cluster()
+    local t = w.n2:admin("remove", { id = "n3" })
+    assert.are.equal("ok", (done(w, w.n2, t)))
+    w:advance(1000)
+    assert.are.equal("n1 voter, n2 voter", roles(w.n1))
+    assert.are.equal(1, w.n3.stopped)
+    assert.are.equal(1, w.n3:logged "was removed from the cluster")
+    w.n3:restart()
+    expect.failure("removed", w:connect("n3", "n1"))
+    w:advance(1000)
+    assert.are.equal(1, w.n3.stopped)
+  end)
+
+  it("tells a removed server that was away and heard nothing of it", function()
+    local w <close> = cluster()
+    w.n3:crash()
+    local t = w.n1:admin("remove", { id = "n3" })
+    assert.are.equal("ok", (done(w, w.n1, t)))
+    w.n3:start()
+    expect.failure("removed", w:connect("n3", "n2"))
+    w:advance(500)
+    assert.are.equal(1, w.n3.stopped)
+  end)
+
+  it("tells a removed server that was cut off, over a connection that lived through it", function()
+    local w <close> = cluster()
+    w:isolate "n3"
+    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n3" }))))
+    w:advance(70000)
+    w:heal "n3"
+    w:advance(20000)
+    assert.are.equal(1, w.n3.stopped)
+    assert.are.equal(1, w.n3:logged "was removed from the cluster")
+  end)
+
+  it("removes the leader, and another one takes over", function()
+    local w <close> = cluster()
+    local t = w.n1:admin("remove", { id = "n1" })
+    assert.are.equal("ok", (done(w, w.n1, t)))
+    w:advance(4000)
+    assert.are.equal(1, w.n1.stopped)
+    local leader = w.n2.host:is_leader() and w.n2 or w.n3
+    assert.is_true(leader.host:is_leader())
+    assert.are.equal("n2 voter, n3 voter", roles(leader))
+  end)
+
+  it("removes a leader that was restarted once, which need not ask the others about it", function()
+    local w <close> = cluster()
+    w:kill "n2"
+    w.n2:start()
+    w:connect_all()
+    w:advance(500)
+    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("transfer", { id = "n2" }))))
+    assert.are.equal("ok", (done(w, w.n2, w.n2:admin("remove", { id = "n2" }))))
+    w:advance(4000)
+    assert.are.equal(1, w.n2.stopped)
+  end)
+
+  it("replaces several at once, through a joint configuration", function()
+    local w <close> = cluster()
+    for _, id in ipairs { "n4", "n5" } do
+      newcomer(w, id)
+      w:connect_all()
+      local t = w.n1:admin("add", { id = id, address = w[id].options.address, learner = true })
+      w:connect_all()
+      done(w, w.n1, t)
+      w:advance(1000)
+    end
+    local t = w.n1:admin("set", { voters = { "n1", "n4", "n5" } })
+    assert.are.equal("ok", (done(w, w.n1, t)))
+    w:advance(2000)
+    assert.are.equal("n1 voter, n4 voter, n5 voter", roles(w.n1))
+    assert.are.equal(1, w.n2.stopped)
+    assert.are.equal(1, w.n3.stopped)
+    t = w.n5:submit "z"
+    w:advance(200)
+    assert.are.equal("ok done 1 z", w.n5:answer(t))
+  end)
+
+  it("takes no vote away where the voters that are left could decide nothing, unless it is forced", function()
+    local w <close> = cluster { nodes = 5 }
+    w:advance(1000)
+    for _, id in ipairs { "n4", "n5" } do
+      w[id]:crash()
+      w:lose("n1", id)
+    end
+    for _, order in ipairs { { "remove", { id = "n3" } }, { "demote", { id = "n2" } },
+      { "set", { voters = { "n1", "n5" } } } } do
+      local code, body = done(w, w.n1, w.n1:admin(table.unpack(order)))
+      assert.are.equal("membership_denied", code)
+      assert.matches("of them answers?: the cluster could decide nothing any more", body.message)
+    end
+    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n4" })))) -- three of four answer
+    assert.are.equal("n1 voter, n2 voter, n3 voter, n5 voter", roles(w.n1))
+    w.n1:admin("set", { voters = { "n1", "n5" }, force = true })
+    w:advance(100) -- what is not forced waits for n5 now
+    assert.are.equal("n1 voter, n2 learner, n3 learner, n5 voter", roles(w.n1))
+  end)
+
+  it("gives the voters time to answer a leader that began while the change waited for one", function()
+    local w <close> = cluster()
+    w:advance(1000)
+    w.n1:crash()
+    for _, id in ipairs { "n2", "n3" } do w:lose("n1", id) end
+    local t = w.n2:admin("remove", { id = "n1" })
+    w:pass(5000)
+    w:elect "n2"
+    assert.are.equal("ok", (done(w, w.n2, t)))
+    assert.are.equal("n2 voter, n3 voter", roles(w.n2))
+  end)
+
+  it("is refused with a reason what cannot be", function()
+    local w <close> = cluster()
+    local function refused(action, arguments, code, pattern)
+      local got, body = done(w, w.n1, w.n1:admin(action, arguments))
+      assert.are.equal(code, got)
+      assert.matches(pattern, body.message)
+    end
+    refused("remove", { id = "n9" }, "not_found", "n9")
+    refused("remove", {}, "bad_request", "`id`")
+    refused("remove", { id = "n2", expected = 12345 }, "conflict", "look again")
+    refused("add", { id = "n2", address = "127.0.0.1:5002" }, "conflict", "already")
+    refused("add", { id = "n9", address = "nowhere" }, "bad_request", "address")
+    refused("set", { voters = { "n1", "n9" } }, "not_found", "n9")
+    refused("set", { voters = {} }, "bad_request", "voters")
+    refused("transfer", { id = "n9" }, "not_found", "voter")
+    refused("frobnicate", {}, "no_such_command", "no such action")
+  end)
+
+  it("hears that another change is under way", function()
+    local w <close> = cluster()
+    w:isolate "n2"
+    w:isolate "n3"
+    local first = w.n1:admin("remove", { id = "n3" })
+    w.n1:turn()
+    local second = w.n1:admin("remove", { id = "n2" })
+    w.n1:turn()
+    w.n1:turn()
+    local code, body = w.n1:told(second)
+    assert.are.equal("unavailable", code)
+    assert.matches("another change", body.message)
+    assert.is_nil(w.n1:told(first))
+  end)
+end)
+
+describe("leadership", function()
+  it("is handed to whom the operator names, and commands meanwhile go to the next leader", function()
+    local w <close> = cluster()
+    local t = w.n2:admin("transfer", { id = "n3" })
+    w.n2:turn()
+    w:deliver_all()
+    w.n1:turn()
+    local c = w.n1:submit "x"
+    w:advance(500)
+    assert.are.equal("ok", (w.n2:told(t)))
+    assert.is_true(w.n3.host:is_leader())
+    assert.are.equal("ok done 1 x", w.n1:answer(c))
+  end)
+
+  it("stays where the target does not answer, and the operator is told", function()
+    local w <close> = cluster()
+    w:isolate "n3"
+    local t = w.n1:admin("transfer", { id = "n3" })
+    w:advance(2500)
+    local code, body = w.n1:told(t)
+    assert.are.equal("unavailable", code)
+    assert.matches("no other server took over", body.message)
+    assert.is_true(w.n1.host:is_leader())
+    local c = w.n1:submit "x"
+    w:advance(200)
+    assert.are.equal("ok done 1 x", w.n1:answer(c))
+  end)
+
+  it("is handed over by a leader that stops, before it goes", function()
+    local w <close> = cluster()
+    local c = w.n2:submit "x"
+    w.n1.host:stop()
+    w:advance(300) -- far less than an election timeout
+    assert.are.equal(1, w.n1.stopped)
+    assert.is_true(w.n2.host:is_leader() or w.n3.host:is_leader())
+    w:advance(300)
+    assert.are.equal("ok done 1 x", w.n2:answer(c))
+  end)
+
+  it("is handed to exactly the one that is named, no matter who else is fit", function()
+    for _, id in ipairs { "n2", "n3" } do
+      local w <close> = cluster()
+      local code, answer = order(w, "transfer", { id = id })
+      assert.same({ "ok", id }, { code, answer.leader })
+      assert.is_true(w[id].host:is_leader())
+    end
+  end)
+
+  it("that the named one has already is not handed over", function()
+    local w <close> = cluster()
+    local t = w.n1:admin("transfer", { id = "n1" })
+    w.n1:turn()
+    local code, answer = w.n1:told(t)
+    assert.same({ "ok", "n1" }, { code, answer and answer.leader })
+    w:advance(500)
+    assert.is_true(w.n1.host:is_leader())
+  end)
+
+  it("is not handed to two at a time, nor to nobody", function()
+    local w <close> = cluster()
+    w:isolate "n3"
+    local first = w.n1:admin("transfer", { id = "n3" })
+    w.n1:turn()
+    local second = w.n1:admin("transfer", { id = "n2" })
+    w.n1:turn()
+    local code, answer = w.n1:told(second)
+    assert.equal("unavailable", code)
+    assert.matches("nobody is fit to take over now, or a transfer is under way", answer.message)
+    assert.is_nil(w.n1:told(first))
+    local alone <close> = cluster { nodes = 1 }
+    assert.equal("unavailable", (order(alone, "transfer")))
+  end)
+end)
+
+describe("an order", function()
+  it("is [action, arguments] and nothing else: what is not is refused, and nothing is done", function()
+    local w <close> = cluster()
+    local transfer = base.pack { "transfer", base.object {} }
+    for _, body in ipairs {
+      base.pack "transfer", base.pack { "transfer" }, base.pack { "transfer", base.object {}, base.object {} },
+      base.pack { 5, base.object {} }, transfer:sub(1, -2), "",
+    } do
+      local t = w.n1:submit(body, { kind = "admin", timeout_ms = 60000 })
+      local code, answer = done(w, w.n1, t)
+      assert.equal("bad_request", code)
+      assert.matches("an action is %[name, arguments%]", answer.message)
+    end
+    w:advance(500)
+    assert.is_true(w.n1.host:is_leader())
+    local code, answer = order(w, "transfers")
+    assert.equal("no_such_command", code)
+    assert.matches("no such action", answer.message)
+  end)
+
+  it("that names what cannot be a server is refused, also where it need not name one", function()
+    local w <close> = cluster()
+    for _, id in ipairs { 5, true, "", "a b", "n3\0", ("i"):rep(65), ("i"):rep(9000) } do
+      for _, action in ipairs { "remove", "promote", "transfer" } do
+        local code, answer = order(w, action, { id = id })
+        assert.equal("bad_request", code)
+        assert.matches("`id` must name a server", answer.message)
+      end
+    end
+    assert.equal("bad_request", (order(w, "remove", { id = base.null })))
+    w:advance(500)
+    assert.is_true(w.n1.host:is_leader())
+    assert.equal(0, w.n1.host:status().configuration_index)
+    assert.equal("not_found", (order(w, "remove", { id = ("i"):rep(64) })))
+    assert.equal("ok", (order(w, "transfer", { id = base.null }))) -- not given: any node that is fit
+    assert.is_false(w.n1.host:is_leader())
+  end)
+
+  it("with an argument of the wrong kind is refused, and not carried out as if it had none", function()
+    local w <close> = cluster()
+    for key, values in pairs {
+      expected = { "3", -1, 1.5, true }, incarnation = { "abc", -1 }, force = { "yes", 1 }, learner = { "no", 0 },
+    } do
+      for _, value in ipairs(values) do
+        local code, answer = order(w, "demote", { id = "n3", [key] = value })
+        assert.equal("bad_request", code)
+        assert.matches("`" .. key .. "` is", answer.message)
+      end
+    end
+    assert.equal("voter", role(w.n1, "n3"))
+    assert.equal("ok", (order(w, "demote", { id = "n3", expected = base.null, force = base.null })))
+    assert.equal("learner", role(w.n1, "n3"))
+  end)
+
+  it("with an argument that there is not is refused, and not carried out without it", function()
+    local w <close> = cluster()
+    for action, message in pairs {
+      demote = "there is no argument `forse`: there are id, expected, force",
+      transfer = "there is no argument `forse`: there are id, expected",
+    } do
+      local code, answer = order(w, action, { id = "n3", forse = true })
+      assert.same({ "bad_request", message }, { code, answer.message })
+    end
+    assert.equal("voter", role(w.n1, "n3"))
+  end)
+
+  it("is carried out where the configuration is the expected one, and only there", function()
+    local w <close> = cluster()
+    local code, answer = order(w, "priority", { id = "n2", priority = 7, expected = 0 })
+    assert.equal("ok", code)
+    assert.equal(7, server(w.n1, "n2").priority)
+    assert.equal(answer.index, select(2, configuration(w.n1)))
+    code = order(w, "priority", { id = "n2", priority = 8, expected = 0 })
+    assert.equal("conflict", code)
+    assert.equal("ok", (order(w, "priority", { id = "n2", priority = 9, expected = answer.index })))
+    assert.equal(9, server(w.n1, "n2").priority)
+  end)
+
+  it("that changes nothing is done already: it is told the configuration there is, at once", function()
+    local w <close> = cluster()
+    assert.equal("ok", (order(w, "priority", { id = "n2", priority = 7 })))
+    local index = w.n1.host:status().configuration_index
+    local t = w.n1:admin("priority", { id = "n2", priority = 7 })
+    w.n1:turn()
+    local code, answer = w.n1:told(t)
+    assert.same({ "ok", index }, { code, answer and answer.index })
+    assert.equal(index, w.n1.host:status().configuration_index)
+  end)
+
+  it("takes an address that others can reach, and no other", function()
+    local w <close> = cluster()
+    for _, bad in ipairs { 5, "", "nowhere", "127.0.0.1:0", "127.0.0.1:5009\0x", ("h"):rep(400) .. ":5009" } do
+      for _, action in ipairs { "add", "join", "address" } do
+        local incarnation = action ~= "address" and 5 or nil
+        local code, answer = order(w, action, { id = "n3", address = bad, incarnation = incarnation })
+        assert.equal("bad_request", code)
+        assert.matches("`address` is where", answer.message)
+      end
+    end
+    assert.equal("bad_request", (order(w, "address", { id = "n3" })))
+    assert.equal("not_found", (order(w, "address", { id = "n9", address = address "n9" })))
+    w.n3:crash() -- while it is there, it is called where it says it is
+    w:lose("n1", "n3")
+    assert.equal("ok", (order(w, "address", { id = "n3", address = "127.0.0.1:5333" })))
+    assert.equal(5333, server(w.n1, "n3").addresses[1].port)
+    assert.same({ id = "n3", address = "127.0.0.1:5333" }, w.n1.peers[2])
+  end)
+
+  it("takes every priority that fits, and no other", function()
+    local w <close> = cluster()
+    for _, bad in ipairs { "high", -1, 1.5, 0x100000000, base.null } do
+      local code, answer = order(w, "priority", { id = "n3", priority = bad })
+      assert.equal("bad_request", code)
+      assert.matches("`priority` is a number", answer.message)
+    end
+    assert.equal("not_found", (order(w, "priority", { id = "n9", priority = 1 })))
+    assert.equal("ok", (order(w, "priority", { id = "n3", priority = 0xffffffff })))
+    assert.equal(0xffffffff, server(w.n1, "n3").priority)
+  end)
+
+  it("to a leader that is new waits until that may change something", function()
+    local w <close> = world.new { nodes = 3 }
+    w:bootstrap()
+    while not w.n1.host:is_leader() do
+      w.n1:fire_timer()
+      w.n1:persist()
+      w:deliver_all()
+      w.n2:persist()
+      w:deliver_all(function(p) return p.to == "n1" end)
+      w.n1:turn()
+    end
+    local t = w.n1:admin("priority", { id = "n2", priority = 3 })
+    w.n1:turn()
+    assert.is_nil(w.n1:told(t)) -- its own first entry is not committed
+    assert.equal("ok", (done(w, w.n1, t)))
+    assert.equal(3, server(w.n1, "n2").priority)
+  end)
+
+  it("that waits at a leader goes to the next one", function()
+    local w <close> = cluster()
+    local t = w.n1:admin("add", { id = "n5", address = address "n5", learner = true })
+    w:advance(100)
+    w:isolate "n1"
+    w:elect "n2"
+    w:heal "n1"
+    w:advance(500)
+    assert.same({ false, "n2" }, { w.n1.host:is_leader(), w.n1.leader })
+    assert.is_nil(w.n1:told(t))
+    newcomer(w, "n5")
+    w:connect("n2", "n5")
+    assert.equal("ok", (done(w, w.n1, t)))
+    assert.equal("learner", role(w.n2, "n5"))
+  end)
+
+  it("that waits at a leader which stops is refused: it was not done", function()
+    local w <close> = cluster()
+    local t = w.n1:admin("add", { id = "n5", address = address "n5" })
+    w:advance(100)
+    for _, id in ipairs { "n2", "n3" } do w:isolate(id) end
+    w.n1.host:stop()
+    w:advance(20000)
+    assert.equal(1, w.n1.stopped)
+    assert.equal("shutting_down", (w.n1:told(t)))
+  end)
+end)
+
+describe("a change that leaves no majority that answers", function()
+  it("is refused after exactly an election timeout", function()
+    local w <close> = world.cluster()
+    w:lose("n1", "n3")
+    local request_id = w.n1:admin("remove", { id = "n2" })
+    w:advance(999)
+    assert.is_nil(w.n1:answer(request_id))
+    w:pass(1)
+    w.n1:turn()
+    assert.equal("membership_denied", w.n1:answer(request_id))
+  end)
+
+  it("is proposed if it takes no vote away", function()
+    local w <close> = world.cluster()
+    assert.equal("ok", (order(w, "demote", { id = "n3" })))
+    local index = w.n1.host:status().last_index
+    w:lose("n1", "n2")
+    w.n1:admin("address", { id = "n2", address = "127.0.0.1:6002" })
+    w:settle()
+    assert.equal(index + 1, w.n1.host:status().configuration_index)
+  end)
+
+  it("is a bad request if it leaves no voter", function()
+    local w <close> = world.lone()
+    assert.equal("bad_request", (order(w, "demote", { id = "n1" })))
+  end)
+end)

@@ -1,0 +1,82 @@
+-- state_bytes_max: how a new cluster chooses it, and how it changes.
+local world = require "host.world"
+
+local MIB, GIB = 1 << 20, 1 << 30
+
+-- Three nodes with so much memory each.
+local function cluster(memory, settings)
+  local w = world.new { nodes = 3, settings = settings }
+  for i, node in ipairs(w.nodes) do node.options.memory_bytes = memory[i] end
+  w:bootstrap()
+  w:elect "n1"
+  w:advance(150)
+  return w
+end
+
+local function setting(node) return node.host:config().settings.state_bytes_max end
+
+local function set(w, value)
+  local request_id = w.n1:admin("config", { state_bytes_max = value })
+  w:settle()
+  w:advance(150)
+  return w.n1:told(request_id)
+end
+
+describe("state_bytes_max of a new cluster", function()
+  it("is two fifths of what the smallest node has beside kept replies", function()
+    local w <close> = cluster { 8 * GIB, 2 * GIB, 4 * GIB }
+    for _, node in ipairs(w.nodes) do
+      assert.same({ (2 * GIB - 320 * MIB) // 5 * 2 // MIB * MIB, "cluster" },
+        { setting(node).value, setting(node).source })
+      assert.equal(setting(node).value, node.machine.settings.state_bytes_max)
+      assert.equal(setting(node).value, node.host:status().state_bytes_max)
+    end
+  end)
+
+  it("is of half the memory where replies could take more than that", function()
+    local w <close> = cluster { 512 * MIB, 512 * MIB, 8 * GIB }
+    assert.equal(102 * MIB, setting(w.n3).value)
+  end)
+
+  it("goes by the nodes that know their memory, even if one has said hello only while it was blank", function()
+    local w <close> = world.new { nodes = 4 }
+    w.n3.options.memory_bytes = 512 * MIB
+    for _, node in ipairs(w.nodes) do node:start() end
+    w:connect_all()
+    w.n3:crash()
+    w:settle()
+    assert.equal(102 * MIB, setting(w:elect "n1").value)
+  end)
+
+  it("is what was asked for, where something was", function()
+    local w <close> = cluster({ GIB, GIB, GIB }, { state_bytes_max = 5 * MIB })
+    assert.equal(5 * MIB, setting(w.n2).value)
+  end)
+end)
+
+describe("state_bytes_max", function()
+  it("changes while all is running, also to no limit", function()
+    local w <close> = cluster { GIB, GIB, GIB }
+    for _, value in ipairs { 7 * MIB, 0 } do
+      assert.equal("ok", (set(w, value)))
+      for _, node in ipairs(w.nodes) do assert.equal(value, setting(node).value) end
+    end
+  end)
+
+  it("refuses, and keeps no refusal: the same key is done once there is room", function()
+    local w <close> = cluster({ GIB, GIB, GIB }, { state_bytes_max = MIB })
+    local function keyed() return w.n1:submit("grow", { kind = "keyed", session = 5, sequence = 6 }) end
+    local refused = keyed()
+    w:settle()
+    assert.equal("state_full", w.n1:answer(refused))
+    assert.equal(0, w.n1.host:status().sessions.keys)
+    assert.equal("ok", (set(w, 0)))
+    local done = keyed()
+    w:settle()
+    assert.matches("^ok done", w.n1:answer(done))
+    local again = keyed()
+    w:settle()
+    assert.equal(w.n1:answer(done), w.n1:answer(again))
+    assert.equal(1, w.n1.host:status().sessions.keys)
+  end)
+end)

@@ -1,0 +1,56 @@
+-- A node checks the contents of its state against the hash.
+local support = require "host.divergence_support"
+
+local cluster, consistency = support.cluster, support.consistency
+
+local function audits(node) return node.host:divergence().audits end
+
+describe("an audit", function()
+  it("runs in one stretch, then pauses for three heartbeats and 20 ms a slice", function()
+    local w <close>, node = cluster "n2"
+    support.write(w, 1, ("x"):rep(4 * 32768))
+    w:advance(400)
+    local before = audits(node)
+    w:advance(2000)
+    assert.same({ 5, 0, "consistent" }, { audits(node) - before, audits(w.n1), consistency(node) })
+  end)
+
+  it("does not begin during a snapshot or a stop", function()
+    for _, stops in ipairs { false, true } do
+      local w <close>, node = cluster "n2"
+      local before = audits(node)
+      node.held = true
+      w:isolate "n2"
+      if stops then node:request "x" node.host:stop() else node:order "snapshot" end
+      w:advance(500)
+      assert.equal(before, audits(node))
+    end
+  end)
+
+  it("finds damage, which is repaired and kept as evidence", function()
+    local w <close>, node = cluster "n2"
+    node.machine.damaged = 77
+    w:advance(1000)
+    assert.equal("by damaged memory, found after entry 5", node:told_of "divergence"[1].cause)
+    assert.same({ "consistent", 77 }, { consistency(node), node.evidence.state_hash })
+  end)
+
+  it("ends the only voter if it finds damage", function()
+    local w <close>, node = cluster("n1", { nodes = 2 })
+    assert.equal("ok", node:order("demote", { id = "n2", force = true }))
+    node.machine.damaged = 77
+    w:advance(400)
+    assert.matches("the state in memory is damaged", node.fatal.text)
+  end)
+
+  it("is part of every snapshot, and a restart undoes the damage", function()
+    local w <close> = cluster "n2"
+    w.n3.muted, w.n3.machine.damaged = true, 77
+    assert.equal("unavailable", w.n3:order "snapshot")
+    w:isolate "n3"
+    w:advance(500)
+    assert.is_true(#support.notes(w.n3, "least") > 2) -- it keeps asking, though it does not compare
+    assert.same({ "diverged" }, { consistency(w.n3), w.n3.disk.snapshot, w.n3.disk.consistency })
+    assert.equal("consistent", consistency(w.n3:restart()))
+  end)
+end)

@@ -1,0 +1,712 @@
+-- Exactly once: the rules of sessions and keys, without a host. requests/retry_spec.lua has hosts that lose leaders.
+local base = require "native.base"
+local expect = require "support.expect"
+local sessions = require "native.sessions"
+
+local SECOND = 1000
+local OPEN, CLOSE = sessions.body "open", sessions.body "close"
+-- What counts beside the replies' own bytes (sessions.h).
+local SESSION, REPLY, KEY = 256, 64, 128
+
+-- Sessions at a clock, with the settings given and small limits.
+local function machine(settings)
+  local s = sessions.new(settings)
+  s:advance(1000 * SECOND)
+  return s
+end
+
+local function open(s, index)
+  local code, reply = s:session { index = index, body = OPEN }
+  assert.are.equal("ok", code)
+  return base.unpack(reply)
+end
+
+-- "ok reply" where it was run, "ok reply again" where it was answered from what is kept.
+local function command(s, session, sequence, body, reply, code)
+  local c, r, ran = s:command {
+    session = session, sequence = sequence, body = body or "b" .. sequence, reply = reply or "r" .. sequence,
+    code = code,
+  }
+  if c ~= "ok" and r:byte() == 0x82 then return c end
+  return c .. " " .. r .. (ran and "" or " again")
+end
+
+local function keyed(s, text, body, reply)
+  local session, sequence = sessions.key(text)
+  local c, r, ran = s:command { session = session, sequence = sequence, keyed = true, body = body, reply = reply }
+  if c ~= "ok" then return c end
+  return c .. " " .. r .. (ran and "" or " again")
+end
+
+local function try_open(s, index) return (s:session { index = index, body = OPEN }) end
+
+-- "ok" where it was run, "ok again" where it was answered from what is kept; else the code.
+local function command_code(s, session, sequence, reply)
+  local code, _, ran = s:command { session = session, sequence = sequence, body = "b", reply = reply or "r" }
+  return code == "ok" and not ran and "ok again" or code
+end
+
+local function keyed_code(s, text, reply)
+  local session, sequence = sessions.key(text)
+  local code, _, ran = s:command { session = session, sequence = sequence, keyed = true, body = "b",
+    reply = reply or "r" }
+  return code == "ok" and not ran and "ok again" or code
+end
+
+describe("a session", function()
+  it("is asked for in these bytes", function()
+    assert.are.equal("\x91\xA4open", sessions.body "open")
+    assert.are.equal("\x92\xA5renew\xCC\x80", sessions.body("renew", 128))
+    assert.are.equal("\x91\xA5close", sessions.body "close")
+  end)
+
+  it("is named after its entry, and says how long it lives and how much it keeps", function()
+    local s = machine { session_timeout_ms = 5000, session_window = 9 }
+    assert.are.same({ session = 17, timeout_ms = 5000, window = 9, expires_ms = 1005 * SECOND }, open(s, 17))
+    assert.are.same({ open = 1, bytes = 256, keys = 0, key_bytes = 0 }, s:figures())
+  end)
+
+  it("runs a sequence once: again it is answered with the same bytes and code", function()
+    local s = machine()
+    open(s, 3)
+    assert.are.equal("ok r1", command(s, 3, 1))
+    assert.are.equal("ok r1 again", command(s, 3, 1, "b1", "other"))
+    assert.are.equal("rejected no", command(s, 3, 2, "b2", "no", "rejected"))
+    assert.are.equal("rejected no again", command(s, 3, 2, "b2", "yes"))
+    assert.are.equal("ok  again", (command(s, 3, 3, "b3", "") and command(s, 3, 3, "b3", "x")))
+  end)
+
+  it("keeps sessions apart, and commands without one alone", function()
+    local s = machine()
+    open(s, 3)
+    open(s, 4)
+    assert.are.equal("ok a", command(s, 3, 1, "b", "a"))
+    assert.are.equal("ok b", command(s, 4, 1, "b", "b"))
+    assert.are.equal("ok c", command(s, 0, 0, "b", "c"))
+    assert.are.equal("ok d", command(s, 0, 0, "b", "d"))
+  end)
+
+  it("takes sequences in any order within its window, and no older ones", function()
+    local s = machine { session_window = 4 }
+    open(s, 3)
+    assert.are.equal("ok r6", command(s, 3, 6)) -- 2 is forgotten, unused
+    assert.are.equal("sequence_too_old", command(s, 3, 2))
+    assert.are.equal("ok r3", command(s, 3, 3))
+    assert.are.equal("ok r5", command(s, 3, 5))
+    assert.are.equal("ok r3 again", command(s, 3, 3))
+    assert.are.equal("ok r7", command(s, 3, 7))
+    assert.are.equal("sequence_too_old", command(s, 3, 3))
+    assert.are.equal("ok r4", command(s, 3, 4))
+    assert.are.equal("ok r1000", command(s, 3, 1000))
+    assert.are.equal("sequence_too_old", command(s, 3, 996))
+    assert.are.equal("ok r997", command(s, 3, 997))
+    assert.are.equal(256 + 64 * 2 + #"r1000" + #"r997", s:figures().bytes)
+  end)
+
+  it("refuses a sequence that was used for another command", function()
+    local s = machine()
+    open(s, 3)
+    command(s, 3, 1, "put a")
+    assert.are.equal("idempotency_conflict", command(s, 3, 1, "put b"))
+    assert.are.equal("ok r1 again", command(s, 3, 1, "put a"))
+  end)
+
+  it("refuses sequences that are none", function()
+    local s = machine()
+    open(s, 3)
+    for _, sequence in ipairs { 0, -1, math.mininteger } do
+      assert.are.equal("bad_request", command(s, 3, sequence))
+    end
+    assert.are.equal("ok r" .. math.maxinteger, command(s, 3, math.maxinteger))
+    assert.are.equal("ok r" .. math.maxinteger .. " again", command(s, 3, math.maxinteger))
+  end)
+
+  it("that was never opened, or was closed, is refused", function()
+    local s = machine()
+    assert.are.equal("session_expired", command(s, 3, 1))
+    open(s, 3)
+    command(s, 3, 1)
+    assert.are.same({ closed = true }, base.unpack(select(2, s:session { index = 4, session = 3, body = CLOSE })))
+    assert.are.same({ closed = false }, base.unpack(select(2, s:session { index = 5, session = 3, body = CLOSE })))
+    assert.are.equal("session_expired", command(s, 3, 1))
+    assert.are.equal("session_expired", (s:session { index = 6, session = 3, body = sessions.body "renew" }))
+    assert.are.same({ open = 0, bytes = 0, keys = 0, key_bytes = 0 }, s:figures())
+  end)
+
+  it("expires at the first entry whose clock is its timeout after its last use, not one before", function()
+    local s = machine { session_timeout_ms = 10 * SECOND }
+    open(s, 3)
+    s:advance(1000 * SECOND + 9999)
+    assert.are.equal("ok r1", command(s, 3, 1)) -- and is renewed by it
+    s:advance(1000 * SECOND + 9999 + 9999)
+    assert.are.equal("ok r1 again", command(s, 3, 1)) -- a retry renews it, too
+    s:advance(1000 * SECOND + 3 * 9999)
+    assert.are.equal("bad_request", command(s, 3, 0)) -- and a mistake
+    s:advance(1000 * SECOND + 4 * 9999)
+    assert.are.equal("ok", (s:session { index = 9, session = 3, body = sessions.body "renew" }))
+    s:advance(1000 * SECOND + 4 * 9999 + 10000)
+    assert.are.equal(0, s:figures().open)
+    assert.are.equal("session_expired", command(s, 3, 1))
+  end)
+
+  it("expires by itself: the others live on", function()
+    local s = machine { session_timeout_ms = 10 * SECOND }
+    for i = 1, 5 do
+      s:advance((1000 + i) * SECOND)
+      open(s, i)
+    end
+    s:advance(1006 * SECOND)
+    command(s, 2, 1)
+    s:advance(1013 * SECOND)
+    local alive = {}
+    for i = 1, 5 do alive[i] = command(s, i, 1) ~= "session_expired" end
+    assert.are.same({ false, true, false, true, true }, alive)
+  end)
+
+  it("expires, and nothing is done twice, when a clock jumps; it does not go back", function()
+    local s = machine { session_timeout_ms = 10 * SECOND }
+    open(s, 3)
+    command(s, 3, 1)
+    s:advance(1 << 50)
+    s:advance(1000 * SECOND)
+    assert.are.equal("session_expired", command(s, 3, 1))
+    assert.are.equal("session_expired", command(s, 3, 2))
+  end)
+
+  it("releases the replies that its client says it has", function()
+    local s = machine()
+    open(s, 3)
+    for i = 1, 10 do command(s, 3, i) end
+    assert.are.equal("ok", (s:session { index = 9, session = 3, body = sessions.body("renew", 7) }))
+    assert.are.equal("sequence_too_old", command(s, 3, 7))
+    assert.are.equal("ok r8 again", command(s, 3, 8))
+    assert.are.equal(256 + 64 * 3 + 2 + 2 + 3, s:figures().bytes)
+    assert.are.equal("ok", (s:session { index = 10, session = 3, body = sessions.body("renew", 1000) }))
+    assert.are.equal("sequence_too_old", command(s, 3, 10))
+    assert.are.equal("ok r11", command(s, 3, 11))
+  end)
+
+  it("is not opened past sessions_max, until another is gone", function()
+    local s = machine { sessions_max = 2, session_timeout_ms = 10 * SECOND }
+    open(s, 3)
+    s:advance(1005 * SECOND)
+    open(s, 4)
+    assert.are.equal("overloaded", (s:session { index = 5, body = OPEN }))
+    s:advance(1010 * SECOND)
+    assert.are.equal(6, open(s, 6).session)
+    assert.are.equal("overloaded", (s:session { index = 7, body = OPEN }))
+    s:session { index = 8, session = 6, body = CLOSE }
+    open(s, 9)
+  end)
+
+  it("past session_bytes_max runs nothing new, but answers retries, and goes on where it makes its own room", function()
+    local s = machine { session_bytes_max = 65536, session_window = 2 }
+    open(s, 3)
+    open(s, 4)
+    local large = ("x"):rep(33000)
+    assert.are.equal("ok " .. large, command(s, 3, 1, "b", large))
+    assert.are.equal("ok " .. large, command(s, 4, 1, "b", large)) -- looked at before it runs: it may go past
+    assert.are.equal("overloaded", command(s, 4, 2))
+    assert.are.equal("overloaded", (s:session { index = 5, body = OPEN }))
+    assert.are.equal("ok " .. large .. " again", command(s, 4, 1, "b"))
+    assert.are.equal("ok r3", command(s, 4, 3)) -- 1 falls out of the window
+    assert.are.equal("ok r2", command(s, 4, 2)) -- refused before, it was not done, and is now
+    assert.are.equal("ok r2", command(s, 3, 2))
+  end)
+end)
+
+describe("an idempotency key", function()
+  it("has its command run once", function()
+    local s = machine()
+    assert.are.equal("ok one", keyed(s, "k", "b", "one"))
+    assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
+    assert.are.equal("ok two", keyed(s, "l", "b", "two"))
+    assert.are.same({ open = 0, bytes = 0, keys = 2, key_bytes = 2 * (128 + 3) }, s:figures())
+  end)
+
+  it("with another command is refused", function()
+    local s = machine()
+    keyed(s, "k", "put a", "one")
+    assert.are.equal("idempotency_conflict", keyed(s, "k", "put b", "two"))
+  end)
+
+  it("is a hash of its bytes and of its place among a request's commands", function()
+    local seen = {}
+    for _, text in ipairs { "a", "b", "a\0", ("a"):rep(255) } do
+      for nth = 0, 3 do
+        local high, low = sessions.key(text, nth)
+        local name = ("%x %x"):format(high, low)
+        assert.is_nil(seen[name])
+        seen[name] = true
+        assert.are.same({ high, low }, { sessions.key(text, nth) })
+      end
+    end
+    for _, text in ipairs { "", ("a"):rep(256) } do
+      assert.are.equal("bad_request", select(2, sessions.key(text)))
+    end
+  end)
+
+  it("has this hash for ever, by whatever node a retry comes in", function()
+    local function hex(text, nth) return ("%016x %016x"):format(sessions.key(text, nth)) end
+    assert.are.equal("73303ac437713a03 c66df6b9fbffdb4e", hex("order-17", 0))
+    assert.are.equal("b011f352801ac4d1 65477b9b7a02dd99", hex("order-17", 1))
+  end)
+
+  it("is kept for its time and then forgotten, by entries that come often enough", function()
+    local s = machine { idempotency_timeout_ms = 16 * SECOND }
+    keyed(s, "k", "b", "one")
+    for i = 1, 15 do s:advance((1000 + i) * SECOND) end
+    assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
+    s:advance(1016 * SECOND - 1)
+    assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
+    s:advance(1016 * SECOND)
+    assert.are.equal(0, s:figures().keys)
+    assert.are.equal("ok two", keyed(s, "k", "b", "two"))
+  end)
+
+  it("survives a leader's clock that jumps: a gap counts as a sixteenth of the time at most", function()
+    local s = machine { idempotency_timeout_ms = 16 * SECOND }
+    keyed(s, "k", "b", "one")
+    s:advance(1 << 50)
+    assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
+    for i = 1, 14 do s:advance((1 << 50) + i * SECOND) end
+    assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
+    s:advance((1 << 50) + 15 * SECOND)
+    assert.are.equal("ok two", keyed(s, "k", "b", "two"))
+  end)
+
+  it("is not taken past the limits of number and of bytes; what is kept is answered", function()
+    local s = machine { idempotency_keys_max = 2, idempotency_timeout_ms = 16 * SECOND }
+    keyed(s, "k", "b", "one")
+    s:advance(1001 * SECOND)
+    keyed(s, "l", "b", "two")
+    assert.are.equal("overloaded", keyed(s, "m", "b", "x"))
+    assert.are.equal("ok one again", keyed(s, "k", "b", "x"))
+    for i = 2, 16 do s:advance((1000 + i) * SECOND) end
+    assert.are.equal("ok three", keyed(s, "m", "b", "three"))
+    assert.are.equal("overloaded", keyed(s, "n", "b", "x"))
+    s = machine { idempotency_bytes_max = 65536 }
+    keyed(s, "k", "b", ("x"):rep(65000))
+    assert.are.equal("ok more", keyed(s, "l", "b", "more") )
+    assert.are.equal("ok y", keyed(s, "m", "b", "y"))
+    assert.are.equal("ok " .. ("z"):rep(300), keyed(s, "n", "b", ("z"):rep(300)))
+    assert.are.equal("overloaded", keyed(s, "o", "b", "x"))
+  end)
+end)
+
+describe("a refusal", function()
+  it("is kept unless it means 'try again'", function()
+    local s = machine()
+    open(s, 3)
+    for status, kept in pairs { [400] = true, [408] = false, [409] = true, [429] = false, [500] = true, [501] = false,
+      [503] = false, [507] = false } do
+      for _, is_keyed in ipairs { true, false } do
+        local entry = { session = 3, sequence = status - 399, keyed = is_keyed, body = "b", code = "rejected",
+          reply = base.pack { code = "no", status = status } }
+        s:command(entry)
+        assert.are.equal(not kept, select(3, s:command(entry)), status)
+      end
+    end
+  end)
+end)
+
+describe("an owner", function()
+  local ANN, BOB = -5, 7
+
+  it("is alone with its session, also after a snapshot", function()
+    local before = machine { session_timeout_ms = 10 * SECOND }
+    before:session { index = 3, body = OPEN, owner = ANN }
+    before:command { session = 3, sequence = 1, body = "b", reply = "secret", owner = ANN }
+    local s = assert(sessions.decode(before:encode(), { session_timeout_ms = 10 * SECOND }))
+    local function first(owner) return { s:command { session = 3, sequence = 1, body = "b", owner = owner } } end
+    assert.are.same({ "ok", "secret", false }, first(ANN))
+    s:advance(1009 * SECOND)
+    local hash = s:hash()
+    assert.are.equal("session_expired", first(BOB)[1])
+    assert.are.equal("session_expired", (s:session { session = 3, body = sessions.body("renew", 1), owner = BOB }))
+    assert.are.same({ closed = false }, base.unpack(select(2, s:session { session = 3, body = CLOSE, owner = BOB })))
+    assert.are.equal(hash, s:hash())
+    s:advance(1010 * SECOND) -- the other owner has not kept it alive
+    assert.are.equal(0, s:figures().open)
+  end)
+
+  it("has its own keys", function()
+    local s = machine()
+    local function order(owner, reply)
+      return select(2, s:command { session = 1, sequence = 1, keyed = true, body = "b", reply = reply, owner = owner })
+    end
+    order(ANN, "ann's")
+    assert.are.same({ "bob's", true }, { order(BOB, "bob's") })
+    assert.are.same({ "ann's", false }, { order(ANN, "again") })
+  end)
+end)
+
+describe("a command of a handler", function()
+  it("is a retry if its request is the same, and so are its bytes or the handler's inputs", function()
+    local s = machine()
+    local function send(body, request, inputs)
+      return (s:command { session = 1, sequence = 1, keyed = true, body = body, reply = "r", request_hash = request,
+        inputs_hash = inputs })
+    end
+    send("salt 1", 10, 11)
+    assert.are.same({ "ok", "ok" }, { send("salt 2", 10, 11), send("salt 1", 10, 13) })
+    assert.are.same({ "idempotency_conflict", "idempotency_conflict", "idempotency_conflict" },
+      { send("salt 2", 10, 13), send("salt 1", 20, 21), send "salt 1" })
+    assert.are.equal(1, s:figures().keys)
+  end)
+end)
+
+describe("sessions as bytes", function()
+  it("have these", function()
+    local s = sessions.new { session_window = 2 }
+    assert.are.equal("\x85\xA6age_ms\x00\xA8clock_ms\x00\xA4keys\x80\xA4open\x80\xA7version\x01", s:encode())
+    s:advance(5)
+    open(s, 3)
+    command(s, 3, 2, "b", "r")
+    local hash = ("<i8"):pack(base.hash "b")
+    assert.are.equal("\x85\xA6age_ms\x05\xA8clock_ms\x05\xA4keys\x80\xA4open\x81\x03\x84\xA6active\x05\xA5floor\x00"
+      .. "\xA5owner\x00\xA7replies\x81\x02\xC4\x1B" .. hash .. ("\0"):rep(16) .. "\0\0r\xA7version\x01", s:encode())
+  end)
+
+  -- One step of a random history on several machines at once: all must answer alike.
+  local function random_step(random, clock, index, machines)
+    local roll = random(100)
+    local answers = {}
+    for _, s in ipairs(machines) do s:advance(clock) end
+    local entry
+    if roll <= 20 then
+      entry = { index = index, body = OPEN, what = "session" }
+    elseif roll <= 23 then
+      entry = { index = index, session = index - random(40), body = CLOSE, what = "session" }
+    elseif roll <= 30 then
+      entry = { index = index, session = index - random(40), body = sessions.body("renew", random(0, 30)) }
+      entry.what = "session"
+    elseif roll <= 45 then
+      local session, sequence = sessions.key("key " .. random(60))
+      entry = { session = session, sequence = sequence, keyed = true, body = "b" .. random(2), what = "command" }
+    else
+      entry = { session = index - random(40), sequence = random(0, 40), body = "b" .. random(8) // 8, what = "command" }
+    end
+    entry.reply, entry.code = "reply " .. index .. ("x"):rep(random(40)), random(5) == 1 and "rejected" or nil
+    for i, s in ipairs(machines) do
+      local method = s[entry.what]
+      answers[i] = table.concat({ tostring(s:hash()), (function(code, reply, ran)
+        return code .. "|" .. reply .. "|" .. tostring(ran)
+      end)(method(s, entry)) }, " ")
+    end
+    for i = 2, #machines do assert.are.equal(answers[1], answers[i], "at entry " .. index) end
+    return answers[1]
+  end
+
+  it("read back answer everything that follows as the ones that wrote them, and write the same bytes", function()
+    local settings = {
+      session_timeout_ms = 3000, session_window = 6, sessions_max = 12, idempotency_timeout_ms = 2000,
+      idempotency_keys_max = 20, session_bytes_max = 65536,
+    }
+    local kinds = {}
+    for seed = 1, 60 do
+      math.randomseed(seed)
+      local random, clock, index = math.random, 10000, 100
+      local machines = { sessions.new(settings) }
+      for step = 1, 300 do
+        index = index + 1
+        if random(3) == 1 then clock = clock + random(0, random(10) == 1 and 2500 or 60) end
+        local answer = random_step(random, clock, index, machines)
+        local kind = answer:match " (.-)|" .. answer:match "|(%a*)$"
+        kinds[kind] = (kinds[kind] or 0) + 1
+        if step % 25 == 0 then
+          local bytes = machines[1]:encode()
+          local again = assert(sessions.decode(bytes, settings))
+          assert.are.equal(bytes, again:encode())
+          assert.are.equal(machines[1]:hash(), again:hash())
+          assert.are.same(machines[1]:figures(), again:figures())
+          machines = { machines[1], again, machines[2] } -- and the one read before goes on, too
+        end
+      end
+      for i = 2, #machines do assert.are.equal(machines[1]:encode(), machines[i]:encode()) end
+    end
+    -- the histories did meet what there is to meet
+    for _, kind in ipairs { "oktrue", "okfalse", "rejectedtrue", "rejectedfalse", "session_expiredfalse",
+      "sequence_too_oldfalse", "idempotency_conflictfalse",
+      "overloadedfalse", "overloadednil" } do
+      assert.is_true((kinds[kind] or 0) > 20, kind .. ": " .. tostring(kinds[kind]))
+    end
+  end)
+
+  local function example()
+    local s = machine { session_window = 8 }
+    open(s, 3)
+    open(s, 7)
+    for i = 1, 12 do command(s, 3, i) end
+    command(s, 7, 5, "b", "no", "rejected")
+    for i = 1, 5 do keyed(s, "key " .. i, "b", "r" .. i) end
+    return s:encode()
+  end
+
+  it("that end early, or have a byte changed, are refused or are others: never a crash, never the same", function()
+    local bytes = example()
+    for size = 0, #bytes - 1 do
+      expect.failure("corrupt", sessions.decode(bytes:sub(1, size)))
+    end
+    for at = 1, #bytes do
+      for _, flip in ipairs { 0x01, 0x80, 0xFF } do
+        local changed = bytes:sub(1, at - 1) .. string.char(bytes:byte(at) ~ flip) .. bytes:sub(at + 1)
+        local s, code = sessions.decode(changed)
+        if s then
+          assert.are.equal(changed, s:encode())
+        else
+          assert.is_true(code == "corrupt" or code == "version", code)
+        end
+      end
+    end
+    assert.is_nil((sessions.decode(bytes .. "\0")))
+  end)
+
+  it("of another format level say so", function()
+    local changed, count = example():gsub("\xA7version\x01", "\xA7version\x02")
+    assert.are.equal(1, count)
+    local text = expect.failure("version", sessions.decode(changed))
+    assert.is_truthy(text:find("format level 2", 1, true))
+  end)
+
+  it("that are not what sessions look like are refused", function()
+    local function whole(keys, opened, age, clock)
+      return "\x85\xA6age_ms" .. (age or "\x09") .. "\xA8clock_ms" .. (clock or "\x09") .. "\xA4keys" .. keys
+        .. "\xA4open" .. opened .. "\xA7version\x01"
+    end
+    local function session(active, floor, replies)
+      return "\x84\xA6active" .. active .. "\xA5floor" .. floor .. "\xA5owner\x00\xA7replies" .. replies
+    end
+    local kept = "\xBA" .. ("\0"):rep(24) .. "\0\0"
+    assert.is_truthy(sessions.decode(whole("\x90", "\x81\x03" .. session("\x09", "\x00", "\x81\x04" .. kept))))
+    for what, bytes in pairs {
+      ["no table of keys"] = whole("\x01", "\x90"),
+      ["a session without a number"] = whole("\x90", "\x81\xA1x" .. session("\x09", "\x00", "\x90")),
+      ["a session with number 0"] = whole("\x90", "\x81\x00" .. session("\x09", "\x00", "\x90")),
+      ["a session that is none"] = whole("\x90", "\x81\x03\x01"),
+      ["a session used in the future"] = whole("\x90", "\x81\x03" .. session("\x0A", "\x00", "\x90")),
+      ["a floor below 0"] = whole("\x90", "\x81\x03" .. session("\x09", "\xFF", "\x90")),
+      ["a reply below the floor"] = whole("\x90", "\x81\x03" .. session("\x09", "\x04", "\x81\x04" .. kept)),
+      ["a reply that is none"] = whole("\x90", "\x81\x03" .. session("\x09", "\x00", "\x81\x04\xA1x")),
+      ["a reply with a code that is none"] = whole("\x90", "\x81\x03"
+        .. session("\x09", "\x00", "\x81\x04\xC4\x1A" .. ("\0"):rep(24) .. "\xFF\xFF")),
+      ["a key with a short name"] = whole("\x81\xC4\x17" .. ("\xFF"):rep(23) .. kept, "\x90"),
+      ["a key kept in the future"] = whole("\x81\xC4\x18" .. ("\xFF"):rep(24) .. "\xBA" .. ("\0"):rep(16)
+        .. "\x0A" .. ("\0"):rep(9), "\x90"),
+      ["numbers that are not shortest"] = whole("\x90", "\x90", "\xCC\x09"),
+      ["a float"] = whole("\x90", "\x90", "\xCB" .. ("\0"):rep(8)),
+      ["gigabytes in five bytes"] = "\xDF\xFF\xFF\xFF\xFF",
+      ["nothing"] = "",
+    } do
+      local s, code = sessions.decode(bytes)
+      assert.is_nil(s, what)
+      assert.are.equal("corrupt", code, what)
+    end
+  end)
+end)
+
+describe("a limit of bytes", function()
+  local MOST = 65536
+
+  it("lets a command run in a session while a single byte is free, and none when all is taken", function()
+    for _, free in ipairs { 1, 0 } do
+      local s = machine { session_bytes_max = MOST }
+      try_open(s, 3)
+      assert.equal("ok", command_code(s, 3, 1, ("x"):rep(MOST - SESSION - REPLY - free)))
+      assert.equal(MOST - free, s:figures().bytes)
+      assert.equal(free == 1 and "ok" or "overloaded", command_code(s, 3, 2))
+    end
+  end)
+
+  it("counts what the command itself lets fall out of its window as free", function()
+    for _, free in ipairs { 1, 0 } do
+      local s = machine { session_bytes_max = MOST, session_window = 1 }
+      try_open(s, 3)
+      try_open(s, 4)
+      assert.equal("ok", command_code(s, 3, 1, "gone"))
+      assert.equal("ok", command_code(s, 4, 1, ("x"):rep(MOST - 2 * SESSION - REPLY - free)))
+      assert.equal(MOST - free + REPLY + #"gone", s:figures().bytes)
+      assert.equal(free == 1 and "ok" or "overloaded", command_code(s, 3, 2))
+    end
+  end)
+
+  it("lets a session be opened while a single byte is free", function()
+    for _, free in ipairs { 1, 0 } do
+      local s = machine { session_bytes_max = MOST }
+      try_open(s, 3)
+      command_code(s, 3, 1, ("x"):rep(MOST - SESSION - REPLY - free))
+      assert.equal(free == 1 and "ok" or "overloaded", try_open(s, 4))
+    end
+  end)
+
+  it("lets a key be taken while a single byte is free", function()
+    for _, free in ipairs { 1, 0 } do
+      local s = machine { idempotency_bytes_max = MOST }
+      assert.equal("ok", keyed_code(s, "k", ("x"):rep(MOST - KEY - free)))
+      assert.equal(free == 1 and "ok" or "overloaded", keyed_code(s, "l"))
+      assert.equal("ok again", keyed_code(s, "k"))
+    end
+  end)
+end)
+
+describe("a session's window", function()
+  it("does not fall back below what its client has acknowledged", function()
+    local s = machine { session_window = 8 }
+    try_open(s, 3)
+    for i = 1, 10 do command_code(s, 3, i) end
+    assert.equal("ok", (s:session { index = 9, session = 3, body = sessions.body("renew", 7) }))
+    assert.equal("ok", command_code(s, 3, 11)) -- the window begins at 4 now, what is kept at 8
+    for i = 1, 7 do assert.equal("sequence_too_old", command_code(s, 3, i), i) end
+    for i = 8, 11 do assert.equal("ok again", command_code(s, 3, i), i) end
+    assert.equal(SESSION + 4 * (REPLY + 1), s:figures().bytes)
+  end)
+end)
+
+describe("a refusal", function()
+  local function text_of(entry)
+    local s = machine()
+    try_open(s, entry.session)
+    entry.body, entry.reply = "b", "r"
+    s:command(entry)
+    entry.body = "another"
+    local code, reply = s:command(entry)
+    assert.equal("idempotency_conflict", code)
+    return base.unpack(reply).message
+  end
+
+  it("says whether it was a sequence or a key that was used for something else", function()
+    assert.matches("^this sequence was used", text_of { session = 3, sequence = 1 })
+    assert.matches("^this idempotency key was used", text_of { session = 3, sequence = 1, keyed = true })
+  end)
+end)
+
+describe("keys", function()
+  it("are kept whatever their hash is, be half of it zero", function()
+    local s = machine()
+    for _, name in ipairs { { 0, 5 }, { 5, 0 }, { 0, 0 } } do
+      local entry = { session = name[1], sequence = name[2], keyed = true, body = "b", reply = "r" }
+      local _, _, ran = s:command(entry)
+      local _, _, again = s:command(entry)
+      assert.same({ true, false }, { ran, again })
+    end
+    assert.equal(3, s:figures().keys)
+  end)
+
+  it("are forgotten in the order they came, however many came and went", function()
+    local s = machine { idempotency_timeout_ms = 1600 }
+    local clock, taken, kept = 1000000, 0, {}
+    local function take(count)
+      clock = clock + 100 -- a sixteenth of the time: a key is kept for 16 of these
+      s:advance(clock)
+      for _ = 1, count do
+        taken = taken + 1
+        assert.equal("ok", keyed_code(s, "key " .. taken))
+      end
+      kept[#kept + 1] = count
+    end
+    local function expected()
+      local sum = 0
+      for i = math.max(1, #kept - 15), #kept do sum = sum + kept[i] end
+      return sum
+    end
+    for _ = 1, 20 do take(3) end -- the oldest are no longer where the list began
+    for round = 1, 40 do
+      take(round)
+      assert.same({ open = 0, bytes = 0, keys = expected(), key_bytes = expected() * (KEY + 1) }, s:figures())
+      local oldest = taken - expected() + 1
+      assert.equal("ok again", keyed_code(s, "key " .. oldest))
+      assert.equal("ok again", keyed_code(s, "key " .. taken))
+    end
+    local forgotten = taken - expected()
+    assert.equal("ok", keyed_code(s, "key " .. forgotten)) -- is new again
+  end)
+end)
+
+describe("the bytes of sessions", function()
+  local kept = "\xBA" .. ("\0"):rep(24) .. "\0\0"
+  local aged = "\xBA" .. ("\0"):rep(16) .. "\1" .. ("\0"):rep(9)
+  local NAME = "\xC4\x18" .. ("\xFF"):rep(23)
+
+  local function whole(keys, opened, change)
+    change = change or {}
+    return "\x85\xA6age_ms" .. (change.age or "\x09") .. "\xA8clock_ms" .. (change.clock or "\x09") .. "\xA4keys"
+      .. keys .. "\xA4open" .. opened .. "\xA7version" .. (change.version or "\x01")
+  end
+
+  local function session(active, floor, replies)
+    return "\x84\xA6active" .. active .. "\xA5floor" .. floor .. "\xA5owner\x00\xA7replies" .. replies
+  end
+
+  local GOOD = session("\x09", "\x00", "\x90")
+
+  local function refused(cases)
+    for what, bytes in pairs(cases) do
+      local s, code = sessions.decode(bytes)
+      assert.is_nil(s, what)
+      assert.equal("corrupt", code, what)
+    end
+  end
+
+  it("may hold a session with the number 1, alone or among others", function()
+    for what, opened in pairs { alone = "\x91" .. GOOD, among = "\x82\x01" .. GOOD .. "\x07" .. GOOD } do
+      local s = assert(sessions.decode(whole("\x90", opened)), what)
+      assert.equal("ok", command_code(s, 1, 1))
+      assert.equal("ok again", command_code(s, 1, 1))
+    end
+  end)
+
+  it("of another version that are damaged besides are damaged; a non-numeric version is damage, too", function()
+    local other = whole("\x90", "\x90", { version = "\x02" })
+    assert.equal("version", select(2, sessions.decode(other)))
+    refused {
+      ["more behind them"] = other .. "\0",
+      ["a version as text"] = whole("\x90", "\x90", { version = "\xA11" }),
+      ["no version"] = "\x84\xA6age_ms\x09\xA8clock_ms\x09\xA4keys\x90\xA4open\x90",
+      ["a list"] = "\x95\x09\x09\x90\x90\x01",
+    }
+  end)
+
+  it("have the things that sessions have, each of its kind, and no others", function()
+    local float = "\xCB" .. ("\0"):rep(8)
+    refused {
+      ["one thing more"] = "\x86\xA6age_ms\x09\xA8clock_ms\x09\xA4keys\x90\xA4open\x90\xA7version\x01\xA1z\x01",
+      ["no sessions"] = whole("\x90", "\x01"),
+      ["an age as text"] = whole("\x90", "\x90", { age = "\xA11" }),
+      ["a clock with a fraction"] = whole("\x90", "\x90", { clock = "\xCB\x3F\xE0" .. ("\0"):rep(6) }),
+    }
+    for what, one in pairs {
+      ["one thing more"] = "\x85\xA6active\x09\xA5floor\x00\xA5owner\x00\xA7replies\x90\xA1z\x01",
+      ["an owner as text"] = "\x84\xA6active\x09\xA5floor\x00\xA5owner\xA1x\xA7replies\x90",
+      ["one thing less"] = "\x82\xA6active\x09\xA5floor\x00",
+      ["a time with a fraction"] = session(float, "\x00", "\x90"),
+      ["a floor with a fraction"] = session("\x09", float, "\x90"),
+      ["replies that are none"] = session("\x09", "\x00", "\x01"),
+      ["a reply without a number"] = session("\x09", "\x00", "\x81\xA1x" .. kept),
+      ["a reply that is a number"] = session("\x09", "\x00", "\x81\x04\x07"),
+      ["a reply that is a table"] = session("\x09", "\x00", "\x81\x04\x90"),
+      ["a reply with an age"] = session("\x09", "\x00", "\x81\x04" .. aged),
+      ["a reply that ends in its head"] = session("\x09", "\x00", "\x81\x04\xB9" .. ("\0"):rep(25)),
+      ["a bad reply behind a good one"] = session("\x09", "\x00", "\x82\x04" .. kept .. "\x05\xA1x"),
+    } do
+      refused {
+        [what] = whole("\x90", "\x81\x03" .. one),
+        [what .. ", before a sound session"] = whole("\x90", "\x82\x03" .. one .. "\x07" .. GOOD),
+        [what .. ", behind a sound session"] = whole("\x90", "\x82\x03" .. GOOD .. "\x07" .. one),
+      }
+    end
+    for what, one in pairs {
+      ["a key that is a number"] = "\x05" .. kept,
+      ["a key with a number for its reply"] = NAME .. "\xFE\x07",
+      ["a key with a table for its reply"] = NAME .. "\xFE\x90",
+      ["a key whose reply ends in its head"] = NAME .. "\xFE\xB9" .. ("\0"):rep(25),
+      ["a key whose reply has no code"] = NAME .. "\xFE\xBA" .. ("\0"):rep(24) .. "\xFF\xFF",
+    } do
+      refused {
+        [what] = whole("\x81" .. one, "\x90"),
+        [what .. ", behind a sound key"] = whole("\x82" .. NAME .. "\x00" .. kept .. one, "\x90"),
+      }
+    end
+    assert.is_truthy(sessions.decode(whole("\x82" .. NAME .. "\x00" .. kept .. NAME .. "\xFE" .. kept,
+      "\x82\x03" .. GOOD .. "\x07" .. GOOD)))
+  end)
+end)
