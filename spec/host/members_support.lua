@@ -1,7 +1,7 @@
 -- What the specs of members share.
 local M = {}
 
--- A blank node that is not in anybody's list; `options` as of world:add.
+-- An uninitialized node that is not in anybody's list; `options` as of world:add.
 function M.newcomer(w, id, options)
   options = options or {}
   options.address = "127.0.0.1:" .. 5000 + tonumber(id:match "%d+")

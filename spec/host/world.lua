@@ -54,7 +54,7 @@ end
 
 local incarnations = 100
 
--- A new, blank disk.
+-- A new, uninitialized disk.
 function Node:wipe()
   incarnations = incarnations + 1
   self.disk = { incarnation = incarnations, cluster = 0, configuration = "", term = 0, vote = "", entries = {},
@@ -73,7 +73,7 @@ function Node:plant(entry)
 end
 
 -- What the process before left in its page (node/disk/crash_marker.c).
-local function count_deaths(page)
+local function count_crashes(page)
   if page.applying ~= 0 then
     page.count = page.suspect == page.applying and page.count + 1 or 1
     page.suspect, page.applying = page.applying, 0
@@ -257,9 +257,9 @@ function Node:start(overrides)
   self.heard, self.stopped, self.fatal, self.timer, self.views = {}, 0, nil, 0, {}
   self.peers, self.peers_told, self.says_hello_again = {}, 0, false
   self.role, self.term, self.leader = nil, nil, nil
-  local deadly, deaths = count_deaths(self.page)
+  local crash_index, crashes = count_crashes(self.page)
   self.host = host.new {
-    id = self.id, deadly = o.deadly or deadly, deaths = o.deaths or deaths,
+    id = self.id, crash_index = o.crash_index or crash_index, crashes = o.crashes or crashes,
     incarnation = self.disk.incarnation, cluster = self.disk.cluster,
     first_configuration = self.disk.configuration, consistency = self.disk.consistency, redact_state = o.redact_state,
     address = o.address, peers = not o.join and (o.peers or world.peers) or nil, join = o.join,
@@ -644,7 +644,7 @@ function World:bootstrap()
   for _, node in ipairs(self.nodes) do if not node.host then node:start() end end
   self:connect_all()
   self:settle()
-  for _, node in ipairs(self.nodes) do assert(node.disk.cluster ~= 0, node.id .. " is blank") end
+  for _, node in ipairs(self.nodes) do assert(node.disk.cluster ~= 0, node.id .. " is uninitialized") end
   return self
 end
 

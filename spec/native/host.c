@@ -106,7 +106,7 @@ static int new (lua_State *L)
         .memory_bytes = field_u64(L, 1, "memory_bytes"),
         .apply_slice_us = (size_t)field_u64(L, 1, "apply_slice_us"),
         .redact_state = field_boolean(L, 1, "redact_state"),
-        .crash_marker = {field_u64(L, 1, "deadly"), (unsigned)field_u64(L, 1, "deaths")},
+        .crash_marker = {field_u64(L, 1, "crash_index"), (unsigned)field_u64(L, 1, "crashes")},
         .identity.incarnation = field_u64(L, 1, "incarnation"),
         .identity.cluster = field_u64(L, 1, "cluster"),
     };

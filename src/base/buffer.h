@@ -31,6 +31,15 @@ static inline bool slice_equal(struct slice a, struct slice b)
 {
     return a.size == b.size && (a.size == 0 || memcmp(a.data, b.data, a.size) == 0);
 }
+/* Copies the bytes to `out` as a C string. Returns false and leaves `out` alone if they do not fit or contain a zero.
+ */
+static inline bool slice_to_text(struct slice text, char *out, size_t size)
+{
+    if (text.size >= size || memchr(text.data, 0, text.size) != NULL) return false;
+    memcpy(out, text.data, text.size);
+    out[text.size] = 0;
+    return true;
+}
 int slice_compare(struct slice a, struct slice b);         /* bytewise; a prefix comes first */
 bool slice_is_listed(struct slice word, const char *list); /* is it in a list like "GET, HEAD"? */
 /* Returns the part of *text before the first separator, or all of it, and advances *text past that separator. */

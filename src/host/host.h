@@ -31,11 +31,11 @@ struct sessions;
 #define HOST_RECOVERED_FROM HOST_OWN_LABELS "recovered_from"
 #define HOST_RECOVERY       HOST_OWN_LABELS "recovery"
 
-uint64_t host_cluster_of(struct slice first_configuration); /* its id, never 0 */
+uint64_t host_cluster_of(struct slice first_configuration); /* Returns the id of the cluster, never 0. */
 
 /* A peer to connect to. Members come first, sorted by id. An address without an id is also tried: the transport reports
- * who answers there with host_receive_hello, and is told the id once it is known. A blank host knows no ids, only the
- * addresses of --peers. */
+ * who answers there with host_receive_hello, and is told the id once it is known. An uninitialized host knows no ids,
+ * only the addresses of --peers. */
 struct host_peer {
     struct raft_id id;
     char address[ADDRESS_MAX + 1];
@@ -46,14 +46,14 @@ struct host_peer {
  * FINISH, INSTALL and COMPACT have a second part that is done in the order of the log's writes.
  */
 enum host_snapshot_kind {
-    HOST_SNAPSHOT_BEGIN,   /* start a snapshot of this node; hashes and size are not known yet */
+    HOST_SNAPSHOT_BEGIN,   /* begin a snapshot of this node; its hashes and size are not known yet */
     HOST_SNAPSHOT_WRITE,   /* append bytes to it */
-    HOST_SNAPSHOT_FINISH,  /* sync it; in the log's order: restart from it. meta lacks only the size */
+    HOST_SNAPSHOT_FINISH,  /* sync it, then make it the one to start from; meta lacks only the size */
     HOST_SNAPSHOT_ABORT,   /* delete the unfinished one, if any */
     HOST_SNAPSHOT_READ,    /* read bytes of the complete snapshot at meta.index */
     HOST_SNAPSHOT_RECEIVE, /* append bytes received from the leader; without bytes: report how many there are */
-    HOST_SNAPSHOT_INSTALL, /* sync the received one; in the log's order, in one transaction: the log begins after it */
-    HOST_SNAPSHOT_COMPACT, /* in the log's order: delete the log up to up_to, then all snapshots before meta.index */
+    HOST_SNAPSHOT_INSTALL, /* sync the received one, then in one transaction begin the log after it */
+    HOST_SNAPSHOT_COMPACT, /* delete the log up to up_to, then all snapshots before meta.index */
 };
 #define HOST_SNAPSHOT_KINDS 8
 
@@ -68,9 +68,9 @@ struct host_snapshot_job {
     raft_index up_to;               /* COMPACT */
 };
 
-/* DISK_FULL: not done; an unfinished snapshot of this node is deleted, and its later jobs are refused, too; a received
- * one stays as it was. UNAVAILABLE: too many snapshots are being read by others, or there is none at that index. Any
- * other error ends the node. */
+/* The result of a job. DISK_FULL means that the job was not done: an unfinished snapshot of this node is deleted and
+ * its later jobs are refused, and a received one stays as it was. UNAVAILABLE means that too many snapshots are being
+ * read, or that there is none at that index. Any other error ends the node. */
 struct host_snapshot_report {
     enum host_snapshot_kind kind;
     uint64_t token;
@@ -80,7 +80,7 @@ struct host_snapshot_report {
     struct raft_payload bytes; /* READ: 1 to max_bytes; owned by the caller */
 };
 
-/* What the comparison of states has shown (README of this folder). Only a sound node answers from its state. */
+/* What the comparison of states has shown (replica/README.md). Only a consistent node answers from its state. */
 enum host_consistency {
     HOST_CONSISTENT,
     HOST_DISPUTED, /* a voter has another state, and no majority agrees */
@@ -93,7 +93,7 @@ struct host_divergence_dump {
     struct raft_snapshot_meta meta;
     uint64_t cluster, time_ms, app_hash;
     struct buffer *state;  /* a snapshot's bytes; the port may take them */
-    struct slice commands; /* host_last_commands, from when the difference was found; may be empty */
+    struct slice commands; /* the result of host_last_commands when the difference was found; may be empty */
 };
 
 struct host_ports {
@@ -102,51 +102,51 @@ struct host_ports {
     uint64_t (*now_us)(void *context);  /* monotonic */
     uint64_t (*wall_ms)(void *context); /* wall clock since 1970, never 0 */
 
-    /* Disk writes, done in the order called. Completions: host_persisted, host_bootstrapped, host_log_read. */
+    /* These work on the log, in the order called. They complete with host_persisted, host_bootstrapped and
+     * host_log_read. */
     void (*persist)(void *context, const struct raft_persist *persist);
     void (*bootstrap)(void *context, struct slice configuration, uint64_t cluster); /* copies */
     void (*log_read)(void *context, uint64_t token, raft_index first, raft_index last, size_t max_bytes);
-    /* Completion: host_snapshot_done. */
+    /* Starts a job on snapshot files, which completes with host_snapshot_done. */
     void (*snapshot)(void *context, const struct host_snapshot_job *job);
 
-    /* Network, best effort, to a peer by id; arguments are borrowed for the call. A forwarded request arrives at most
-     * once, and only at the process it was sent to, because a command must not be done twice. For a request that was
-     * certainly not sent, the port may call host_forward_reply with UNAVAILABLE, later. */
+    /* These send to a peer, best effort; arguments are borrowed for the call. A forwarded request arrives at most once,
+     * and only at the process it was sent to, because a command must not be done twice. For a request that was
+     * certainly not sent, the port may later call host_forward_reply with UNAVAILABLE. */
     void (*send)(void *context, const struct raft_message *message); /* to message->to */
     void (*forward)(void *context, const struct raft_id *to, uint64_t request_id, const struct request *request);
     void (*forward_reply)(void *context, const struct raft_id *to, uint64_t request_id, const struct reply *reply);
-    /* `note`: a msgpack map that compares or repairs states, for the peer's host_receive_state_note. */
+    /* Sends a msgpack map that compares or repairs states. It arrives at the peer's host_receive_state_note. */
     void (*send_state_note)(void *context, const struct raft_id *to, struct slice note);
     /* Asks the leader for a clock entry (requests/live.c). It arrives at host_receive_clock_request, without a reply.
      */
     void (*send_clock_request)(void *context, const struct raft_id *to);
-    /* The peers to connect to; copied. Each call also means that host_hello may say something new (this node has become
-     * a member, say): send it again on open connections. */
+    /* Sets the peers to connect to, and copies them. Each call also means that the hello may have changed, so the
+     * transport sends it again on open connections. */
     void (*peers)(void *context, const struct host_peer *peers, size_t count);
 
-    /* The machine is about to apply this entry; 0: it has returned. If the process dies, the last index reported here
-     * is the entry that killed it, and the next process passes it as host_options.crash_marker. Called for every
-     * command, so it must be cheap. Null: not recorded. */
+    /* Reports that the machine is about to apply this entry, or with 0 that it has returned. If the process dies, the
+     * last index reported here is the entry that crashed it, and the next process passes it in
+     * host_options.crash_marker. It is called for every command, so it must be cheap. May be null. */
     void (*applying)(void *context, raft_index index);
-    /* The command of a timer has run, with this reply: for a replay. May be null. */
+    /* Reports the reply of a timer's command, for a replay. May be null. */
     void (*fired)(void *context, const struct machine_timer *timer, const struct reply *reply);
 
-    /* The consistency of the state on the disk: SOUND, DISPUTED or DRIFTED. Durable on return: the next process passes
-     * it as host_options.consistency. Both may be null. */
+    /* Stores the consistency of the state on the disk (CONSISTENT, DISPUTED or DIVERGED) durably before it returns. The
+     * next process passes it in host_options.consistency. dump_divergence saves a wrong state. Both may be null. */
     void (*store_consistency)(void *context, enum host_consistency consistency);
     void (*dump_divergence)(void *context, const struct host_divergence_dump *evidence);
 
-    /* Call host_timer at that time. Replaces the last one; 0: none. */
+    /* Asks for a call of host_timer at that time, instead of the time asked for before. 0 cancels the timer. */
     void (*timer)(void *context, uint64_t at_us);
-    /* Exactly once for each host_submit, unless cancelled. */
+    /* Answers a request. It is called exactly once for each host_submit that is not cancelled. */
     void (*reply)(void *context, uint64_t request_id, const struct reply *reply);
     /* Role, term or leader has changed. */
     void (*role)(void *context, enum raft_role role, raft_term term, const struct raft_id *leader);
     /* The app has loaded, for the first time or in another version. */
     void (*loaded)(void *context, struct slice bundle, struct slice config);
-    /* The leader asks the membership policy (members/policy.c; the README describes the view, which is copied). Answer
-     * later, at most once, with host_policy_decided; without an answer the host asks again. Null: there is no
-     * policy. */
+    /* Asks the membership policy (members/README.md describes the view, which must be copied). The owner answers later,
+     * at most once, with host_policy_decided; without an answer the host asks again. Null means no policy. */
     void (*policy)(void *context, uint64_t request_id, struct slice view);
     void (*stopped)(void *context); /* host_stop is complete */
     /* Some settings have changed; borrowed for the call. May be null. */
@@ -154,33 +154,33 @@ struct host_ports {
     /* The node must stop at once with an error. The host does nothing any more. */
     void (*fatal)(void *context, const struct error *error);
     void (*log)(void *context, enum log_level level, const char *text);
-    /* An event for operators (base/types/event.h): `data` is one msgpack map, borrowed for the call. May be null. */
+    /* Reports an event for operators (base/types/event.h). `data` is a msgpack map, borrowed. May be null. */
     void (*event)(void *context, enum event_type type, struct slice data);
 };
 
-/* The entry that this node died of while it was applied, and how many times in a row. */
+/* The entry that was being applied when this node crashed, and how many times in a row that happened. */
 struct host_crash_marker {
     raft_index index; /* 0: none */
     unsigned count;
 };
 
 struct host_options {
-    struct identity identity;         /* from the store: id, incarnation, cluster (0 while blank) */
-    struct slice first_configuration; /* from the store: the one at index 0; empty while blank. Copied */
+    struct identity identity;         /* from the store: id, incarnation, cluster (0 while uninitialized) */
+    struct slice first_configuration; /* from the store: the one at index 0; empty while uninitialized. Copied */
     const char *address;              /* advertised host:port */
     const char *const *peers;         /* --peers: host:port or id=host:port; null: not given. Copied */
     size_t peer_count;
-    const char *const *join; /* --join: addresses of members, for a blank node that asks to join; null: not given.
-                                Copied */
+    const char *const *join; /* --join: addresses of members, for an uninitialized node that asks to join; null: not
+                                given. Copied */
     size_t join_count;
     struct slice labels; /* for --join: a msgpack map of texts, or empty. Copied */
     struct slice bundle; /* the local app (script/bundle.h), or empty. Copied */
     struct slice config; /* the app's config: one msgpack value. Copied */
     struct platform platform;
-    uint64_t memory_bytes; /* that this node may use; 0: not known */
-    uint64_t seed;         /* of all randomness in the host */
+    uint64_t memory_bytes; /* the memory that this node may use; 0: not known */
+    uint64_t seed;         /* the seed of all randomness in the host */
     struct host_crash_marker crash_marker;
-    enum host_consistency consistency; /* as last told to ports.store_consistency */
+    enum host_consistency consistency; /* as last passed to ports.store_consistency */
     bool redact_state;     /* keys and values of the state appear only in the log, not in events or host_divergence */
     size_t apply_slice_us; /* time limit for applying in one turn; 0: none */
     const struct setting_sources *sources; /* where each setting came from. Null: every setting that is not the default
@@ -192,16 +192,16 @@ struct host *host_new(const struct host_options *options, const struct settings 
                       const struct host_ports *ports, const struct machine *machine);
 void host_free(struct host *host);
 
-/* Starts from what the disk holds. A blank node bootstraps or joins a cluster (README of this folder). */
+/* Starts from what the disk holds. An uninitialized node bootstraps or joins a cluster (members/README.md). */
 void host_start(struct host *host, const struct raft_durable *durable);
 
-/* Called at the end of each turn of the owner's loop. true: call again without sleeping, there is more to do. */
+/* The owner calls this at the end of each turn of its loop. If it returns true, call it again without sleeping. */
 bool host_turn(struct host *host);
 void host_timer(struct host *host);
 
 /* ---- completions of the disk ---- */
-/* OK: every write up to `sequence` is durable. DISK_FULL: this write and all later ones were rolled back. Any other
- * code ends the node with `error`. */
+/* With OK, every write up to `sequence` is durable. With DISK_FULL, this write and all later ones were rolled back. Any
+ * other code ends the node with `error`, here and in the next two functions. */
 void host_persisted(struct host *host, uint64_t sequence, enum error_code code, const struct error *error);
 void host_bootstrapped(struct host *host, enum error_code code, const struct error *error);
 void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries, size_t count,
@@ -209,92 +209,90 @@ void host_log_read(struct host *host, uint64_t token, const struct raft_entry *e
 void host_snapshot_done(struct host *host, const struct host_snapshot_report *report);
 
 /* ---- network ---- */
-/* Fills in the hello that this node sends first on a connection. The configuration is borrowed until the next call on
- * the host. Changes nothing: may be called at any time. */
+/* Fills in the hello that this node sends first on a connection. Its configuration is borrowed until the next call on
+ * the host. This changes nothing, and may be called at any time. */
 void host_hello(struct host *host, struct hello *hello);
-/* The hello of a peer, on a connection in either direction. OK: use the connection. Any other code: refuse it with
- * `error`, whose text is for the logs of both sides. */
+/* Checks the hello of a peer, on a connection in either direction. Returns OK if the connection may be used. Otherwise
+ * refuse it with `error`, whose text is for the logs of both sides. */
 enum error_code host_receive_hello(struct host *host, const struct hello *hello, struct error *error);
-/* A peer refused this node (HELLO_REFUSED). After WIPED a blank node takes no part in the cluster, unless it was
- * started with --join: then it keeps asking until the server that had its id is removed. A member ignores WIPED. */
+/* A peer refused this node (HELLO_REFUSED). After WIPED an uninitialized node takes no part in the cluster, unless it
+ * was started with --join: then it keeps asking until the server that had its id is removed. A member ignores WIPED. */
 void host_refused(struct host *host, const struct raft_id *by, enum error_code code, const char *text);
-/* Messages from a peer whose hello was accepted; `from` is the identity in that hello. */
+/* These take messages from a peer whose hello was accepted. `from` is the identity in that hello. */
 void host_receive(struct host *host, const struct identity *from, const struct raft_message *message);
 void host_forwarded(struct host *host, const struct identity *from, uint64_t request_id, const struct request *request);
 void host_forward_reply(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply);
 void host_receive_state_note(struct host *host, const struct identity *from, struct slice note);
 void host_receive_clock_request(struct host *host, const struct identity *from);
-void host_peer_lost(struct host *host, const struct raft_id *id); /* the connection to it broke */
+void host_peer_lost(struct host *host, const struct raft_id *id); /* The connection to that node broke. */
 /* No connection to or from that node is left, and its address refuses a new one: its process seems to have ended. */
 void host_peer_gone(struct host *host, const struct raft_id *id);
-void host_peer_reached(struct host *host, const struct raft_id *id); /* a new connection to it takes messages */
+void host_peer_reached(struct host *host, const struct raft_id *id); /* A new connection to it is open. */
 
 /* ---- clients ---- */
-/* Answered exactly once through ports.reply with this request_id, never from within this call. The caller chooses the
- * request_id, unique among waiting requests. Copies. */
+/* Copies the request, and answers it exactly once through ports.reply, never from within this call. The caller chooses
+ * request_id, which must be unique among the waiting requests. */
 void host_submit(struct host *host, uint64_t request_id, const struct request *request);
 /* The request gets no reply; its command may still take effect. An unknown request id is ignored. */
 void host_cancel(struct host *host, uint64_t request_id);
 
 /* ---- the membership policy ---- */
-/* The answer of the policy to the view with that request id: a msgpack array of [verb, text] (README of this folder).
- * The host refuses unsafe actions. `problem`: the policy has failed, and nothing changes; else null. */
+/* Takes the policy's answer to a view: a msgpack array of [verb, text] (members/README.md). The host refuses unsafe
+ * actions. `problem` is null unless the policy has failed; then nothing changes. */
 void host_policy_decided(struct host *host, uint64_t request_id, struct slice actions, const struct error *problem);
 
-/* Tokens of this name are revoked in the cluster, as far as this node has applied its log. */
+/* Returns whether the tokens of this name are revoked, as far as this node has applied its log. */
 bool host_revoked(const struct host *host, const char *name);
 
 /* Stops gracefully: refuses new requests with SHUTTING_DOWN, answers the waiting ones, finishes all writes, then calls
  * ports.stopped. */
 void host_stop(struct host *host);
 
-/* For readyz: this node is a member, knows the leader, has loaded the app, and has applied all entries that were
+/* Returns whether this node is a member, knows the leader, has loaded the app, and has applied all entries that were
  * committed when it first knew the leader and the app. */
 bool host_ready(const struct host *host);
 bool host_is_leader(const struct host *host);
-/* The term in which this node leads, as the app sees it in ctx.term and task.term: the value for a request's fence.
- * 0: this node does not lead, or has not yet applied the entries of former leaders. */
+/* Returns the term in which this node leads, as the app sees it in ctx.term and task.term, for a request's fence.
+ * Returns 0 if this node does not lead, or has not yet applied the entries of earlier leaders. */
 uint64_t host_fence_term(const struct host *host);
-/* The id of this node's cluster; 0: the node is blank. */
+/* Returns the id of this node's cluster, or 0 while the node is uninitialized. */
 uint64_t host_cluster(const struct host *host);
-/* The address of a member, from its hello or else from the configuration; "": not a member. Borrowed. */
+/* Returns the address of a member, from its hello or else from the configuration, or "". The text is borrowed. */
 const char *host_member_address(const struct host *host, const char *id);
-/* The address of another process that was refused in the last minute because it used the same id; null: none.
- * Borrowed. */
+/* Returns the address of a process that was refused in the last minute for using this id, or null. It is borrowed. */
 const char *host_duplicate_address(const struct host *host, const char *id);
-/* What another member runs on, from its last hello; null: not known. Borrowed. */
+/* Returns what another member runs on, from its last hello, or null if that is not known. It is borrowed. */
 const struct platform *host_platform(struct host *host, const char *id);
-/* The entry at which this node has halted, because it died of it repeatedly (replica/skip.c); 0: it has not halted. */
+/* Returns the entry before which this node has halted because it crashed the node (replica/skip.c), or 0. */
 raft_index host_halted(const struct host *host);
-/* The status as one msgpack map, the members as an array of maps (README of this folder). */
+/* These append the status as a msgpack map, and the members as an array of maps. The guide lists the keys. */
 void host_status(const struct host *host, struct buffer *out);
 void host_members(const struct host *host, struct buffer *out);
-/* The newest commands of the log that are in memory, at most HOST_LAST_COMMANDS, oldest first: an array of [index,
- * time_ms, seed, session, [name, arguments]]. `moonclave deploy` tries a new version with them. `former`: consecutive
- * entries from the end of the log as it was when this node started. */
+/* Appends the newest commands of the log that are in memory, at most HOST_LAST_COMMANDS, oldest first, as an array of
+ * [index, time_ms, seed, session, [name, arguments]]. `moonclave deploy` tries a new version with them. `previous` has
+ * consecutive entries from the end of the log as it was when this node started. */
 #define HOST_LAST_COMMANDS 200
-void host_last_commands(const struct host *host, const struct raft_entry *former, size_t former_count,
+void host_last_commands(const struct host *host, const struct raft_entry *previous, size_t previous_count,
                         struct buffer *out);
-/* Every setting as this node knows it (README of this folder). */
+/* Appends every setting as this node knows it (replica/README.md). */
 void host_config(const struct host *host, struct buffer *out);
-/* The settings in force here, for the simulator's invariants. */
+/* These three let the owner read the settings in force, the core (null while the node is uninitialized) and the
+ * sessions. */
 const struct settings *host_settings(const struct host *host);
-/* For the simulator's invariants; null while blank. */
 const struct raft *host_raft(const struct host *host);
-/* For the simulator's invariants (host/replica/sessions.h). */
 const struct sessions *host_sessions(const struct host *host);
 
-/* The last index that is committed and durable here; it may not be applied yet. */
+/* Returns the last index that is committed and durable here. It may not be applied yet. */
 raft_index host_committed(const struct host *host);
-/* On a leader that lacks committed entries (members/loss.c): the last such index, and the server that has them. 0: none
- * known. */
+/* On a leader that lacks committed entries (members/loss.c), returns the last such index, and in *by the server that
+ * has them. Returns 0 if no loss is known. */
 raft_index host_lost(const struct host *host, const char **by);
 
-/* To detect divergence: the applied index, the hash chain of all results up to it, and the hash of the state. */
+/* What two replicas must agree on at an applied index. */
 struct host_applied {
     raft_index index;
     uint64_t chain;      /* hash(chain before, index, reply, state hash) */
-    uint64_t state_hash; /* of the user's state */
+    uint64_t state_hash; /* of the app's state */
 };
 struct host_applied host_applied(const struct host *host);
 
@@ -313,8 +311,8 @@ struct host_answer {
 };
 struct host_undone {
     uint64_t count;           /* 0: none */
-    struct host_answer first; /* of them */
-    bool certain;             /* the states parted at its entry: on the other nodes it had another effect */
+    struct host_answer first; /* the oldest of these answers */
+    bool certain;             /* the states diverged at that entry, so it had another effect on the other nodes */
 };
 struct host_divergence {
     enum host_consistency consistency;
@@ -323,40 +321,39 @@ struct host_divergence {
     char cause[64];    /* "at entry 7" */
     struct host_difference difference;
     struct host_undone undone;       /* by the last difference that had any */
-    uint64_t audits, found, repairs; /* since the start */
+    uint64_t audits, found, repairs; /* counts since the start */
 };
 const struct host_divergence *host_divergence(const struct host *host);
 #define HOST_UNDONE_TEXT_MAX 256
 void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX]); /* "answered 'put' ..." */
 const char *host_consistency_name(enum host_consistency consistency);
-bool host_member_diverged(const struct host *host, const char *id); /* another member says so of itself */
+bool host_member_diverged(const struct host *host, const char *id); /* The member says so of itself. */
 
-/* How far the wall clock of member `id` is ahead of the clocks of a majority, in ms; with `id` null: how far the
- * replicated time is ahead. Where a majority allows a range of times, clocks are compared with the replicated time if
- * that is in the range. false: not known; only a leader knows. */
+/* Sets *off_ms to how far the wall clock of member `id` is ahead of the clocks of a majority, or with `id` null to how
+ * far the replicated time is ahead. If the majority allows a range of times, the replicated time is the reference while
+ * it is in that range. Returns false if the offset is not known; only a leader knows it. */
 bool host_clock_off(const struct host *host, const char *id, int64_t *off_ms);
 void host_clock_text(int64_t off_ms, char *out, size_t size); /* "1.5 days ahead", "3.2 s behind" */
-#define HOST_CLOCK_OFF_MS 2000                                /* beyond this, operators are warned */
+#define HOST_CLOCK_OFF_MS 2000                                /* operators are warned of clocks that are further off */
 
 /* Counters since the start, for specs and metrics. */
 struct host_counters {
     uint64_t live_runs;     /* of live queries */
     uint64_t proposals;     /* entries proposed here as the leader */
-    uint64_t propose_steps; /* PROPOSE events: proposals / propose_steps is the batch */
+    uint64_t propose_steps; /* PROPOSE events; proposals / propose_steps is the mean size of a batch */
     uint64_t reads, read_rounds;
     uint64_t applied;
-    uint64_t append_messages, append_entries; /* sent */
+    uint64_t append_messages, append_entries; /* appends sent, and the entries in them */
     uint64_t forwards;
     uint64_t timers_run, timers_failed, keys_expired, clock_entries;
     uint64_t steps;                     /* events given to the core */
     uint64_t transfers;                 /* started because the disk was stalled or slow */
     uint64_t slow_writes, slow_applies; /* slower than slow_disk_ms, slow_apply_ms */
-    uint64_t policy_asked, policy_failed, policy_done, policy_refused; /* asked and failed: views; done and refused:
-                                                                          actions */
+    uint64_t policy_asked, policy_failed, policy_done, policy_refused; /* two counts of views, two of actions */
 };
 struct host_counters host_counters(const struct host *host);
 
-/* Durations since the start; borrowed. */
+/* Histograms of durations since the start. */
 struct host_timings {
     struct histogram proposal;   /* a local client's command, from arrival to answer */
     struct histogram commit;     /* a batch proposed here, until it is committed and durable here */
@@ -369,7 +366,7 @@ const struct host_timings *host_timings(const struct host *host);
 struct host_load {
     uint64_t waiting, waiting_bytes;       /* requests */
     uint64_t state_bytes, state_bytes_max; /* the app's state and its limit; 0: no limit */
-    uint64_t memory_bytes;                 /* that this node may use; 0: not known */
+    uint64_t memory_bytes;                 /* the memory that this node may use; 0: not known */
     struct machine_pending pending;
     uint64_t live_views;
     uint64_t apply_pending; /* entries */

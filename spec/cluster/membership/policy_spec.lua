@@ -110,7 +110,7 @@ describe("a cluster with a policy of its own", function()
     local reply = cluster.eventually("an operator who adds it is told", function()
       local order = '{"id":"n2","address":"127.0.0.1:' .. c.nodes.n2.port .. '"}'
       local a = c:http("n1", "POST", "/v1/members", order, { limit_ms = 8000 })
-      return a and a.body:find("the membership policy has failed, so nobody is let in", 1, true) and a, a and a.body
+      return a and a.body:find("the membership policy has failed, so no server can join", 1, true) and a, a and a.body
     end)
     assert.are.equal(503, reply.status)
     local forced = '{"id":"n2","address":"127.0.0.1:' .. c.nodes.n2.port .. '","force":true}'

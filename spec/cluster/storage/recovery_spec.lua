@@ -173,7 +173,7 @@ describe("an entry that every life dies of", function()
       local status = c:status "n1"
       return status and status:find('"halted_at":4', 1, true), c:log "n1"
     end)
-    assert.is_truthy(c:log("n1"):find("entry 4, a command, was the death of this node", 1, true))
+    assert.is_truthy(c:log("n1"):find("entry 4, a command, crashed this node", 1, true))
     reader.quotes("operating", "was the death", c:log "n1")
     assert.are.equal(503, assert(c:http("n1", "GET", "/readyz")).status)
     assert.are.equal(503, assert(c:http("n1", "POST", "/v1/command/count", "{}")).status)

@@ -48,7 +48,7 @@ local function apply(w, us)
   return (w.n1.host:applied())
 end
 
--- n1's disk stands from now on, with a write; nobody has what is in it but n1, unless the others say so.
+-- n1's disk is stalled from now on, with a write; nobody has what is in it but n1, unless the others say so.
 local function stand(w)
   w.n1.events = {}
   w.n1.held = true
@@ -66,7 +66,7 @@ local function with_a_learner(settings)
   return w
 end
 
-local function order(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
+local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
 describe("a leader whose disk does not answer", function()
   it("hands leadership over after an election timeout, and what it had proposed is done", function()
@@ -81,7 +81,7 @@ describe("a leader whose disk does not answer", function()
     assert.same({ { reason = "slow_disk" } }, w.n1:told_of "transfer")
     assert.equal(1, w.n1:counters().transfers)
     assert.equal(1, w.n1:logged "warn the disk has not responded for 1%d%d%d ms: transferring leadership")
-    assert.equal(1, #leader.machine.commands) -- the entry was sent beside the write that stands
+    assert.equal(1, #leader.machine.commands) -- the entry was sent beside the stalled write
     local other = w.n1:submit("y", { timeout_ms = 60000 }) -- goes to the node that leads
     w:advance(200)
     assert.equal("ok done 2 y", w.n1:answer(other))
@@ -141,7 +141,7 @@ describe("a leader whose disk does not answer", function()
     assert.equal(1, w.n1:counters().slow_writes)
   end)
 
-  it("does not hand over for a disk with a long queue that moves", function()
+  it("does not transfer leadership for a disk with a long queue that moves", function()
     local w <close> = world.cluster()
     for _, node in ipairs(w.nodes) do node.held = true end -- one that is slower than the others is another story
     for i = 1, 30 do
@@ -177,7 +177,7 @@ describe("a leader whose writes take long", function()
     end
   end
 
-  it("hands leadership to a voter that is much quicker, and has it back by no preference", function()
+  it("transfers leadership to a voter that is much quicker, and has it back by no preference", function()
     local w <close> = world.cluster()
     w.n1:admin("priority", { id = "n1", priority = 5 })
     w:advance(500)
@@ -226,7 +226,7 @@ describe("a server whose disk does not answer", function()
     assert.same({ "ok answer 1 q", "ok answer 1 q" }, { w.n2:answer(waits), w.n2:answer(later) })
   end)
 
-  it("does not follow an order to campaign, which would depose the node that leads by the time it does", function()
+  it("does not follow a request to campaign, which would depose the node that leads by the time it does", function()
     local w <close> = world.cluster()
     w.n2.held = true
     w.n1:submit "x"
@@ -243,7 +243,7 @@ describe("a server whose disk does not answer", function()
 end)
 
 describe("a full disk", function()
-  it("is handed over at once, and told when it begins and when it ends", function()
+  it("is transferred at once, and told when it begins and when it ends", function()
     local w <close> = world.cluster()
     w.n1.events = {}
     local request_id = w.n1:submit("x", { timeout_ms = 60000 })
@@ -329,7 +329,7 @@ describe("applying", function()
     end
   end)
 
-  it("is quick again also while the disk stands", function()
+  it("is quick again also while the disk is stalled", function()
     local w <close> = quiet()
     apply(w, 100000)
     w.n1.held = true
@@ -418,7 +418,7 @@ describe("a disk", function()
     local first = { count = 1, longest_ms = 250, slow = true }
     assert.same({ first }, w.n1:told_of "slow_disk")
     assert.same({ 250000, true }, { w.n1.host:load().disk_waits_us, w.n1.host:load().disk_slow })
-    w:advance(12000) -- it is not quick while it stands
+    w:advance(12000) -- it is not quick while it is stalled
     assert.same({ first }, w.n1:told_of "slow_disk")
     w.n1.held = nil
     w:settle()
@@ -488,8 +488,8 @@ describe("a disk", function()
   end)
 end)
 
-describe("a leader whose disk stands", function()
-  it("hands over after an election timeout to the microsecond", function()
+describe("a leader whose disk is stalled", function()
+  it("transfers leadership after an election timeout to the microsecond", function()
     local w <close> = world.cluster()
     local since = stand(w)
     w:advance(950)
@@ -545,8 +545,8 @@ describe("a leader whose disk stands", function()
   end)
 end)
 
-describe("a follower whose disk stands", function()
-  it("has nothing to hand over, and does not try", function()
+describe("a follower whose disk is stalled", function()
+  it("has nothing to transfer leadership, and does not try", function()
     local w <close> = world.cluster()
     w.n2.held = true
     w.n1:submit "x"
@@ -566,7 +566,7 @@ describe("disks of different speeds", function()
   local function cluster() return world.cluster { settings = { slow_disk_ms = 250 } } end
 
   -- The pending request takes ms[i] on the disk of node i; false: that disk does not answer.
-  local function write(w, ms)
+  local function timed_write(w, ms)
     for _, node in ipairs(w.nodes) do node.held = true end
     w:settle()
     for now = 1, math.max(ms[1], ms[2] or 0) do
@@ -586,10 +586,10 @@ describe("disks of different speeds", function()
       { 400, 101, 101, "n1" }, { 400, false, 20, "n3" }, { 400, 10, 20, "n3", learner = "n2" },
     } do
       local w <close> = cluster()
-      if row.learner then order(w, "demote", { id = row.learner }) end
+      if row.learner then admin(w, "demote", { id = row.learner }) end
       for _ = 1, 4 do
         w.n1:submit "x"
-        write(w, row)
+        timed_write(w, row)
       end
       assert.equal(row[4], w.n3.leader, i)
     end
@@ -599,7 +599,7 @@ describe("disks of different speeds", function()
     for ms, leader in pairs { [249] = "n2", [250] = "n1" } do
       local w <close> = cluster()
       w.n1:admin("priority", { id = "n2", priority = 1 })
-      write(w, { 1, ms, 1 })
+      timed_write(w, { 1, ms, 1 })
       w:advance(5000)
       assert.equal(leader, w.n3.leader)
       if leader == "n1" then w:advance(16000) end

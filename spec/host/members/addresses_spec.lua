@@ -179,7 +179,7 @@ describe("members that move", function()
       assert.truthy(configured(w.n1):find(id .. " 6001", 1, true))
       w:advance(2 * ELECTION_MS)
       assert.equal("n1 5001, n2 5002, n3 5003", configured(w.n1))
-      assert.equal(1, w.n1:logged(id .. " did not move where it was to"))
+      assert.equal(1, w.n1:logged(id .. " did not move to its new address"))
     end
   end)
 
@@ -212,7 +212,7 @@ describe("members that move", function()
       w:settle()
     end
     local hello = w.hello
-    function w:hello(a, b) -- to n4 while it is blank, and not again
+    function w:hello(a, b) -- to n4 while it is uninitialized, and not again
       return b == "n4" and self.n4.disk.cluster ~= 0 or hello(self, a, b)
     end
     local elsewhere, deliver, broken = {}, w.deliver, false
@@ -250,7 +250,6 @@ describe("members that move", function()
 end)
 
 describe("a second process with the data of a member", function()
-  local COPY = { boot_id = 77, address = "127.0.0.1:6002" }
 
   it("is refused while the first one answers, and told where that is", function()
     local w <close> = world.cluster()
@@ -340,7 +339,7 @@ describe("a second process with the data of a member", function()
 end)
 
 describe("an address in a hello", function()
-  it("is the same place however it is written", function()
+  it("is the same address however it is written", function()
     local w <close> = world.cluster()
     local index = w.n1.host:status().configuration_index
     assert.equal("ok", (hears(w.n1, w.n2.host:hello(), { address = "127.0.0.1:05002" })))
@@ -466,7 +465,8 @@ describe("a copy of a member", function()
   it("is refused once for each answer of the original, and is reported for a minute", function()
     local w <close> = world.cluster()
     local function rival(id) return (select(2, w.n1.host:place(id))) end
-    assert.same({ "ok 0", "unavailable 1", "ok 0" }, { n1_hears(w, "n2"), n1_hears(w, "n2", COPY), (n1_hears(w, "n2")) })
+    assert.same({ "ok 0", "unavailable 1", "ok 0" },
+      { n1_hears(w, "n2"), n1_hears(w, "n2", COPY), (n1_hears(w, "n2")) })
     assert.is_nil(rival "n2")
     w:pass(2000)
     assert.same({ "conflict 1", "unavailable 0" }, { n1_hears(w, "n2", COPY), (n1_hears(w, "n2", COPY)) })

@@ -9,7 +9,7 @@ local newcomer, roles, done = members.newcomer, members.roles, members.done
 local cluster = world.cluster
 local CONFIGURATION = 1 -- a type of entries
 
-local function order(w, action, arguments)
+local function admin(w, action, arguments)
   return done(w, w.n1, w.n1:admin(action, arguments))
 end
 
@@ -154,9 +154,9 @@ describe("an operator", function()
       w[id]:crash()
       w:lose("n1", id)
     end
-    for _, order in ipairs { { "remove", { id = "n3" } }, { "demote", { id = "n2" } },
+    for _, request in ipairs { { "remove", { id = "n3" } }, { "demote", { id = "n2" } },
       { "set", { voters = { "n1", "n5" } } } } do
-      local code, body = done(w, w.n1, w.n1:admin(table.unpack(order)))
+      local code, body = done(w, w.n1, w.n1:admin(table.unpack(request)))
       assert.are.equal("membership_denied", code)
       assert.matches("of them answers?: the cluster could decide nothing any more", body.message)
     end
@@ -241,7 +241,7 @@ describe("leadership", function()
     assert.are.equal("ok done 1 x", w.n1:answer(c))
   end)
 
-  it("is handed over by a leader that stops, before it goes", function()
+  it("is transferred by a leader that stops, before it goes", function()
     local w <close> = cluster()
     local c = w.n2:submit "x"
     w.n1.host:stop()
@@ -255,13 +255,13 @@ describe("leadership", function()
   it("is handed to exactly the one that is named, no matter who else is fit", function()
     for _, id in ipairs { "n2", "n3" } do
       local w <close> = cluster()
-      local code, answer = order(w, "transfer", { id = id })
+      local code, answer = admin(w, "transfer", { id = id })
       assert.same({ "ok", id }, { code, answer.leader })
       assert.is_true(w[id].host:is_leader())
     end
   end)
 
-  it("that the named one has already is not handed over", function()
+  it("that the named one has already is not transferred", function()
     local w <close> = cluster()
     local t = w.n1:admin("transfer", { id = "n1" })
     w.n1:turn()
@@ -280,14 +280,14 @@ describe("leadership", function()
     w.n1:turn()
     local code, answer = w.n1:told(second)
     assert.equal("unavailable", code)
-    assert.matches("nobody is fit to take over now, or a transfer is under way", answer.message)
+    assert.matches("no voter can take over now, or a transfer is under way", answer.message)
     assert.is_nil(w.n1:told(first))
     local alone <close> = cluster { nodes = 1 }
-    assert.equal("unavailable", (order(alone, "transfer")))
+    assert.equal("unavailable", (admin(alone, "transfer")))
   end)
 end)
 
-describe("an order", function()
+describe("an admin request", function()
   it("is [action, arguments] and nothing else: what is not is refused, and nothing is done", function()
     local w <close> = cluster()
     local transfer = base.pack { "transfer", base.object {} }
@@ -302,7 +302,7 @@ describe("an order", function()
     end
     w:advance(500)
     assert.is_true(w.n1.host:is_leader())
-    local code, answer = order(w, "transfers")
+    local code, answer = admin(w, "transfers")
     assert.equal("no_such_command", code)
     assert.matches("no such action", answer.message)
   end)
@@ -311,17 +311,17 @@ describe("an order", function()
     local w <close> = cluster()
     for _, id in ipairs { 5, true, "", "a b", "n3\0", ("i"):rep(65), ("i"):rep(9000) } do
       for _, action in ipairs { "remove", "promote", "transfer" } do
-        local code, answer = order(w, action, { id = id })
+        local code, answer = admin(w, action, { id = id })
         assert.equal("bad_request", code)
         assert.matches("`id` must name a server", answer.message)
       end
     end
-    assert.equal("bad_request", (order(w, "remove", { id = base.null })))
+    assert.equal("bad_request", (admin(w, "remove", { id = base.null })))
     w:advance(500)
     assert.is_true(w.n1.host:is_leader())
     assert.equal(0, w.n1.host:status().configuration_index)
-    assert.equal("not_found", (order(w, "remove", { id = ("i"):rep(64) })))
-    assert.equal("ok", (order(w, "transfer", { id = base.null }))) -- not given: any node that is fit
+    assert.equal("not_found", (admin(w, "remove", { id = ("i"):rep(64) })))
+    assert.equal("ok", (admin(w, "transfer", { id = base.null }))) -- not given: any node that is fit
     assert.is_false(w.n1.host:is_leader())
   end)
 
@@ -331,13 +331,13 @@ describe("an order", function()
       expected = { "3", -1, 1.5, true }, incarnation = { "abc", -1 }, force = { "yes", 1 }, learner = { "no", 0 },
     } do
       for _, value in ipairs(values) do
-        local code, answer = order(w, "demote", { id = "n3", [key] = value })
+        local code, answer = admin(w, "demote", { id = "n3", [key] = value })
         assert.equal("bad_request", code)
         assert.matches("`" .. key .. "` is", answer.message)
       end
     end
     assert.equal("voter", role(w.n1, "n3"))
-    assert.equal("ok", (order(w, "demote", { id = "n3", expected = base.null, force = base.null })))
+    assert.equal("ok", (admin(w, "demote", { id = "n3", expected = base.null, force = base.null })))
     assert.equal("learner", role(w.n1, "n3"))
   end)
 
@@ -347,7 +347,7 @@ describe("an order", function()
       demote = "there is no argument `forse`: there are id, expected, force",
       transfer = "there is no argument `forse`: there are id, expected",
     } do
-      local code, answer = order(w, action, { id = "n3", forse = true })
+      local code, answer = admin(w, action, { id = "n3", forse = true })
       assert.same({ "bad_request", message }, { code, answer.message })
     end
     assert.equal("voter", role(w.n1, "n3"))
@@ -355,19 +355,19 @@ describe("an order", function()
 
   it("is carried out where the configuration is the expected one, and only there", function()
     local w <close> = cluster()
-    local code, answer = order(w, "priority", { id = "n2", priority = 7, expected = 0 })
+    local code, answer = admin(w, "priority", { id = "n2", priority = 7, expected = 0 })
     assert.equal("ok", code)
     assert.equal(7, server(w.n1, "n2").priority)
     assert.equal(answer.index, select(2, configuration(w.n1)))
-    code = order(w, "priority", { id = "n2", priority = 8, expected = 0 })
+    code = admin(w, "priority", { id = "n2", priority = 8, expected = 0 })
     assert.equal("conflict", code)
-    assert.equal("ok", (order(w, "priority", { id = "n2", priority = 9, expected = answer.index })))
+    assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 9, expected = answer.index })))
     assert.equal(9, server(w.n1, "n2").priority)
   end)
 
   it("that changes nothing is done already: it is told the configuration there is, at once", function()
     local w <close> = cluster()
-    assert.equal("ok", (order(w, "priority", { id = "n2", priority = 7 })))
+    assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 7 })))
     local index = w.n1.host:status().configuration_index
     local t = w.n1:admin("priority", { id = "n2", priority = 7 })
     w.n1:turn()
@@ -381,16 +381,16 @@ describe("an order", function()
     for _, bad in ipairs { 5, "", "nowhere", "127.0.0.1:0", "127.0.0.1:5009\0x", ("h"):rep(400) .. ":5009" } do
       for _, action in ipairs { "add", "join", "address" } do
         local incarnation = action ~= "address" and 5 or nil
-        local code, answer = order(w, action, { id = "n3", address = bad, incarnation = incarnation })
+        local code, answer = admin(w, action, { id = "n3", address = bad, incarnation = incarnation })
         assert.equal("bad_request", code)
         assert.matches("`address` is where", answer.message)
       end
     end
-    assert.equal("bad_request", (order(w, "address", { id = "n3" })))
-    assert.equal("not_found", (order(w, "address", { id = "n9", address = address "n9" })))
+    assert.equal("bad_request", (admin(w, "address", { id = "n3" })))
+    assert.equal("not_found", (admin(w, "address", { id = "n9", address = address "n9" })))
     w.n3:crash() -- while it is there, it is called where it says it is
     w:lose("n1", "n3")
-    assert.equal("ok", (order(w, "address", { id = "n3", address = "127.0.0.1:5333" })))
+    assert.equal("ok", (admin(w, "address", { id = "n3", address = "127.0.0.1:5333" })))
     assert.equal(5333, server(w.n1, "n3").addresses[1].port)
     assert.same({ id = "n3", address = "127.0.0.1:5333" }, w.n1.peers[2])
   end)
@@ -398,12 +398,12 @@ describe("an order", function()
   it("takes every priority that fits, and no other", function()
     local w <close> = cluster()
     for _, bad in ipairs { "high", -1, 1.5, 0x100000000, base.null } do
-      local code, answer = order(w, "priority", { id = "n3", priority = bad })
+      local code, answer = admin(w, "priority", { id = "n3", priority = bad })
       assert.equal("bad_request", code)
       assert.matches("`priority` is a number", answer.message)
     end
-    assert.equal("not_found", (order(w, "priority", { id = "n9", priority = 1 })))
-    assert.equal("ok", (order(w, "priority", { id = "n3", priority = 0xffffffff })))
+    assert.equal("not_found", (admin(w, "priority", { id = "n9", priority = 1 })))
+    assert.equal("ok", (admin(w, "priority", { id = "n3", priority = 0xffffffff })))
     assert.equal(0xffffffff, server(w.n1, "n3").priority)
   end)
 
@@ -467,7 +467,7 @@ describe("a change that leaves no majority that answers", function()
 
   it("is proposed if it takes no vote away", function()
     local w <close> = world.cluster()
-    assert.equal("ok", (order(w, "demote", { id = "n3" })))
+    assert.equal("ok", (admin(w, "demote", { id = "n3" })))
     local index = w.n1.host:status().last_index
     w:lose("n1", "n2")
     w.n1:admin("address", { id = "n2", address = "127.0.0.1:6002" })
@@ -477,6 +477,6 @@ describe("a change that leaves no majority that answers", function()
 
   it("is a bad request if it leaves no voter", function()
     local w <close> = world.lone()
-    assert.equal("bad_request", (order(w, "demote", { id = "n1" })))
+    assert.equal("bad_request", (admin(w, "demote", { id = "n1" })))
   end)
 end)

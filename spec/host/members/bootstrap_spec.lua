@@ -6,7 +6,7 @@ local world = require "host.world"
 
 local cluster, lone = world.cluster, world.lone
 
-describe("a blank cluster", function()
+describe("an uninitialized cluster", function()
   it("begins once every listed node has said hello, with one configuration and one name", function()
     local w <close> = world.new { nodes = 3 }
     for _, node in ipairs(w.nodes) do node:start() end
@@ -102,7 +102,7 @@ describe("a blank cluster", function()
     w.n2:crash()
     w.n3:crash()
     assert.are.equal(0, w.n2.disk.cluster)
-    w.n2:start() -- blank, and hears only of n1, a member
+    w.n2:start() -- uninitialized, and hears only of n1, a member
     assert(w:connect("n2", "n1"))
     w:settle()
     assert.are.equal(w.n1.disk.configuration, w.n2.disk.configuration)
@@ -123,7 +123,7 @@ describe("a blank cluster", function()
     w.n1:flush()
     w.n2:flush()
     w.n1.says_hello_again = false
-    w.n2.says_hello_again = false -- what n1 knows of n2 is that it was blank
+    w.n2.says_hello_again = false -- what n1 knows of n2 is that it was uninitialized
     for _ = 1, 20 do
       w.n1:fire_timer()
       w:settle()
@@ -261,7 +261,7 @@ describe("a wiped node", function()
     assert.is_true(w.n3.host:status().wiped)
   end)
 
-  it("that learns of it while it stores, or waits for room to store, still takes no part", function()
+  it("that learns of it while it stores, or waits for space to store, still takes no part", function()
     for _, full in ipairs { true, false } do
       local w <close> = world.new { nodes = 2 }
       w.n1:start()
@@ -331,7 +331,7 @@ describe("a wiped node", function()
 end)
 
 describe("a stranger", function()
-  it("of another cluster is refused, by members and by the blank", function()
+  it("of another cluster is refused, by members and by the uninitialized", function()
     local w <close> = world.new { nodes = 2 }
     w:bootstrap()
     local other <close> = world.new { nodes = 2 }
@@ -345,7 +345,7 @@ describe("a stranger", function()
     assert.are.equal(0, #blank.n7.writes)
   end)
 
-  it("that is blank and not a member is refused by a member", function()
+  it("that is uninitialized and not a member is refused by a member", function()
     local w <close> = world.new { nodes = 2 }
     w:bootstrap()
     w:add("n9", { address = "127.0.0.1:5009", peers = { "127.0.0.1:5009", w.peers[1] } }):start()
@@ -392,7 +392,7 @@ describe("a list of peers", function()
   end
 
   it("that is wrong is said to be wrong where it is", function()
-    assert.truthy(fatal { peers = {} }.text:find("data folder is blank", 1, true))
+    assert.truthy(fatal { peers = {} }.text:find("data folder is empty", 1, true))
     assert.truthy(fatal { peers = { "x", "y", "127.0.0.1:5001" } }.text:find("'x' is not host:port", 1, true))
     assert.truthy(fatal { peers = { "a b=127.0.0.1:5002" } }.text:find("'a b' is not an id", 1, true))
   end)
@@ -407,7 +407,7 @@ describe("a list of peers", function()
   end)
 end)
 
-describe("a blank node", function()
+describe("an uninitialized node", function()
   local function two()
     local w = world.new { nodes = 3 }
     w.n1:start()
@@ -455,8 +455,8 @@ describe("a blank node", function()
   it("says once that another is there", function()
     local w <close> = two()
     for _ = 1, 3 do assert(w:hello("n2", "n1")) end
-    assert.equal(1, w.n1:logged "found n2 at 127.0.0.1:5002, blank too")
-    assert.equal(1, w.n1:logged "blank: waits for the 2 other nodes")
+    assert.equal(1, w.n1:logged "found n2 at 127.0.0.1:5002, uninitialized too")
+    assert.equal(1, w.n1:logged "uninitialized: waits for the 2 other nodes")
     local alone <close> = lone()
     assert.equal(0, alone.n1:logged "waits")
   end)

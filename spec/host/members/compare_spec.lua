@@ -12,7 +12,7 @@ describe("a node that is asked for its hash", function()
     say(node, "n3", { round = index, index = index, hash = hash or index + 1 })
     node.world:advance(100)
     local note = last(node, "round", "n3")
-    return { note.answers, note.answer, note.trail }
+    return { note.answers, note.answer, note.history }
   end
 
   it("answers once it has reached the index, until the other is silent for five heartbeats", function()
@@ -30,7 +30,7 @@ describe("a node that is asked for its hash", function()
     for _, asked in ipairs { { 1, 5, RIGHT }, { 0, 5, WRONG }, { 2, 9, WRONG }, { 3, 5, WRONG }, { 3, 5, WRONG } } do
       say(node, "n3", { round = asked[1], index = asked[2], hash = asked[3] })
     end
-    assert.same({ 1, 3, { 5, 4, 0, 0 } }, { #node.notes, node.notes[1].answers, node.notes[1].trail })
+    assert.same({ 1, 3, { 5, 4, 0, 0 } }, { #node.notes, node.notes[1].answers, node.notes[1].history })
   end)
 
   it("asks about that index itself, unless it has just done so or a majority has agreed since", function()
@@ -145,7 +145,7 @@ describe("a question", function()
 end)
 
 describe("a node with another hash than a voter", function()
-  it("is sound with a majority, also after that has fallen silent", function()
+  it("is consistent with a majority, also after that has fallen silent", function()
     local w <close>, node = cluster "n2"
     answer(node, "n1", RIGHT)
     answer(node, "n3", WRONG)
@@ -161,7 +161,7 @@ describe("a node with another hash than a voter", function()
     it("is outvoted, and has diverged " .. cause, function()
       local _ <close>, node = cluster "n2"
       node.muted = true
-      support.outvote(node, { trail = trail })
+      support.outvote(node, { history = trail })
       assert.same({ { consistency = "diverged", cause = cause, index = tonumber(cause:match "%d+") } },
         node:told_of "divergence")
       assert.same({ "diverged", 1 }, { node.disk.consistency, node:logged "^error the state diverged" })
@@ -171,7 +171,7 @@ describe("a node with another hash than a voter", function()
   it("is disputed without a majority, until that voter agrees or knows that it is wrong", function()
     for _, ending in ipairs { { answer = RIGHT }, { diverged = 1 } } do
       local w <close>, node = cluster("n2", { nodes = 4 })
-      answer(node, "n3", WRONG, { trail = { 77, 4 } })
+      answer(node, "n3", WRONG, { history = { 77, 4 } })
       answer(node, "n3")
       w:advance(700)
       assert.same({ "disputed", false }, { node.disk.consistency, node.host:ready() })
@@ -215,7 +215,7 @@ describe("a node with another hash than a voter", function()
     node:restart()
     w:connect_all()
     w:advance(500)
-    answer(node, "n3", WRONG, { trail = { 77, 4 } })
+    answer(node, "n3", WRONG, { history = { 77, 4 } })
     w:advance(100)
     say(node, "n3", { diverged = 1 })
     answer(node, "n4", RIGHT)

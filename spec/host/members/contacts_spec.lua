@@ -21,7 +21,7 @@ local function calls(node)
   return table.concat(list, ", ")
 end
 
--- A blank node that is to join says hello to `node`: nothing of it is there but what it says.
+-- An uninitialized node that is to join says hello to `node`: nothing of it is there but what it says.
 local function greets(node, id, fields)
   local said = node.host:hello()
   said.id, said.incarnation, said.cluster, said.joining = id, 7, 0, true
@@ -186,7 +186,7 @@ describe("a guest", function()
     assert.equal("n1 5001, n3 5003, n4 6001", calls(w.n2))
   end)
 
-  it("has one of sixteen places: the node that was silent longest makes room", function()
+  it("has one of sixteen slots: the node that was silent longest is replaced", function()
     local w <close> = cluster()
     local function name(i) return ("g%02d"):format(i) end
     local function there(gone)
@@ -226,7 +226,7 @@ describe("a guest", function()
   end)
 end)
 
-describe("a blank node that is to join", function()
+describe("an uninitialized node that is to join", function()
   it("goes on calling those of --join, no matter who answers", function()
     local w <close> = cluster()
     w:add("n4", { address = "127.0.0.1:5004", join = { w.peers[1], w.peers[2] } }):start()

@@ -25,13 +25,13 @@ local function later_member(node, id)
   return said
 end
 
-local function order(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
+local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
 describe("a node's hello", function()
-  it("asks to join while it is blank and was started with --join, only", function()
+  it("asks to join while it is uninitialized and was started with --join, only", function()
     local w <close> = world.new { nodes = 1 }
     local other = w:add("n2", { address = "127.0.0.1:5002", peers = { "127.0.0.1:5001", "127.0.0.1:5002" } })
-    other:start() -- blank: the other one of its list is not there
+    other:start() -- uninitialized: the other one of its list is not there
     assert.is_false(other.host:hello().joining)
     w.n1:start()
     w:elect "n1"
@@ -44,7 +44,7 @@ describe("a node's hello", function()
   end)
 end)
 
-describe("a blank node", function()
+describe("an uninitialized node", function()
   it("that hears from members while its first configuration is being stored will call them", function()
     local w <close> = cluster()
     started_to_join(w, "n4").held = true
@@ -71,7 +71,7 @@ describe("a blank node", function()
     assert.equal("n1 5001, n2 5002, n9 6001", calls(w.n3))
   end)
 
-  it("does not keep in mind another that is blank", function()
+  it("does not keep in mind another that is uninitialized", function()
     local w <close> = cluster()
     started_to_join(w, "n4").held = true
     started_to_join(w, "n5")
@@ -177,8 +177,8 @@ describe("a node with the id of a former server", function()
     assert(w:hello("n5", "n2", { committed = 900 }))
     w.n5:crash()
     w:isolate "n2"
-    assert.equal("ok", (order(w, "remove", { id = "n5" })))
-    assert.equal("ok", (order(w, "add", { id = "n5", address = w.peers[5], incarnation = 7, learner = true })))
+    assert.equal("ok", (admin(w, "remove", { id = "n5" })))
+    assert.equal("ok", (admin(w, "add", { id = "n5", address = w.peers[5], incarnation = 7, learner = true })))
     w:heal "n2"
     w:advance(300)
     assert.equal(0, w:elect("n2").host:status().lost_index)

@@ -10,7 +10,7 @@ local cluster = world.cluster
 local ELECTION_MS, HEARTBEAT_MS = 1000, 100 -- as world.lua sets them
 local PATIENCE_MS = 4 * ELECTION_MS         -- with one that does not answer
 
--- A cluster, and n4, which is blank and is to ask those of `join`. Nothing moves but what the spec moves.
+-- A cluster, and n4, which is uninitialized and is to ask those of `join`. Nothing moves but what the spec moves.
 local function joiner(join, options)
   local w = cluster(options)
   w:add("n4", { address = "127.0.0.1:5004", join = join or { w.peers[2], w.peers[3] } })
@@ -201,7 +201,7 @@ describe("a node started with --join", function()
     assert.are.equal(w.n1.disk.cluster, w.n4.disk.cluster)
   end)
 
-  it("stays blank while the cluster has no leader, and says so once", function()
+  it("stays uninitialized while the cluster has no leader, and says so once", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     newcomer(w, "n4")
@@ -393,7 +393,7 @@ describe("a node that joins", function()
     end
   end)
 
-  it("asks the same one again where the leader has no room now", function()
+  it("asks the same one again where the leader has no capacity now", function()
     for _, code in ipairs { "overloaded", "disk_full" } do
       local w <close> = joiner()
       assert(says_hello(w, "n2"))
@@ -501,7 +501,7 @@ describe("a node that joins", function()
     assert.equal(1, #w.n4.writes)
   end)
 
-  it("begins nothing with others that are blank: it is not asked, and does not ask them", function()
+  it("begins nothing with others that are uninitialized: it is not asked, and does not ask them", function()
     local w <close> = world.new { nodes = 0 }
     w:add("n4", { address = "127.0.0.1:5004", join = { "127.0.0.1:5005" } }):start()
     w:add("n5", { address = "127.0.0.1:5005", join = { "127.0.0.1:5004" } }):start()

@@ -11,7 +11,7 @@ local cluster = world.cluster
 local NOOP, CONFIGURATION = 0, 1 -- types of entries
 local VOTER, LEARNER = 0, 1
 
-local function order(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
+local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
 local function server(node, role, more)
   return merged({ id = node.id, incarnation = node.disk.incarnation, role = role, priority = 0, labels = {},
@@ -58,18 +58,18 @@ describe("the transport", function()
     w.n3:crash()
     w:lose("n1", "n3")
     local told = w.n1.peers_told
-    assert.equal("ok", (order(w, "priority", { id = "n2", priority = 5 })))
+    assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 5 })))
     assert.equal(told, w.n1.peers_told)
-    assert.equal("ok", (order(w, "address", { id = "n3", address = "127.0.0.1:5333" })))
+    assert.equal("ok", (admin(w, "address", { id = "n3", address = "127.0.0.1:5333" })))
     assert.equal(told + 1, w.n1.peers_told)
     assert.same({ { id = "n2", address = w.peers[2] }, { id = "n3", address = "127.0.0.1:5333" } }, w.n1.peers)
-    assert.equal("ok", (order(w, "remove", { id = "n3" })))
+    assert.equal("ok", (admin(w, "remove", { id = "n3" })))
     assert.equal(told + 2, w.n1.peers_told)
     assert.same({ id = "n3", address = "127.0.0.1:5333" }, w.n1.peers[2]) -- who has to hear of it
-    assert.equal("ok", (order(w, "priority", { id = "n2", priority = 6 })))
+    assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 6 })))
     assert.equal(told + 2, w.n1.peers_told)
     w:advance(6000)
-    assert.equal("ok", (order(w, "priority", { id = "n2", priority = 7 })))
+    assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 7 })))
     assert.equal(told + 3, w.n1.peers_told)
     assert.same({ { id = "n2", address = w.peers[2] } }, w.n1.peers) -- ... but not for ever
   end)
@@ -121,7 +121,7 @@ describe("a change of members", function()
   it("does not make one say again what has been said of another's program", function()
     local w <close> = cluster()
     assert(w:hello("n2", "n1", { lua_release = "5.4.6" }))
-    assert.equal("ok", (order(w, "priority", { id = "n3", priority = 1 })))
+    assert.equal("ok", (admin(w, "priority", { id = "n3", priority = 1 })))
     assert(w:hello("n2", "n1", { lua_release = "5.4.6" }))
     assert.equal(1, w.n1:logged "n2 runs Lua 5.4.6")
   end)
@@ -172,7 +172,7 @@ describe("a member that hears no leader", function()
     assert.same({ 0, told }, { w.n2.stopped, w.n2.peers_told })
   end)
 
-  it("is none while it is blank: it calls those that it was started with", function()
+  it("is none while it is uninitialized: it calls those that it was started with", function()
     local w <close> = world.new { nodes = 3 }
     w.n1:start()
     for _ = 1, 3 do
@@ -246,9 +246,9 @@ describe("a server that was let in again under an old id", function()
   it("finds itself in a configuration that is not known to be committed here, or has lost its data", function()
     local w <close> = anew()
     local commit = w.n1.host:status().commit_index
-    local function says(change) return select(2, w:hello("n3", "n1", change)) end
+    local function says(fields) return select(2, w:hello("n3", "n1", fields)) end
     assert.equal("wiped", says { member_until = commit + 1 })
-    assert.equal("wiped", says { member_until = commit + 100, cluster = 0, joining = true }) -- it is blank
+    assert.equal("wiped", says { member_until = commit + 100, cluster = 0, joining = true }) -- it is uninitialized
     assert.is_nil(says { member_until = commit + 2 })
   end)
 end)
@@ -256,8 +256,8 @@ end)
 describe("a node that is removed", function()
   it("goes by the entry that says so, also where that follows on one that named it", function()
     local w <close> = cluster()
-    local _, first = order(w, "priority", { id = "n3", priority = 1 })
-    local _, second = order(w, "remove", { id = "n3" })
+    local _, first = admin(w, "priority", { id = "n3", priority = 1 })
+    local _, second = admin(w, "remove", { id = "n3" })
     assert.equal(first.index + 1, second.index)
     w:advance(300)
     assert.equal(1, w.n3.stopped)
@@ -304,7 +304,7 @@ describe("a node that is removed", function()
 
   it("is told so by any node that knows a later configuration than it does, and by nobody else", function()
     local w <close> = cluster()
-    local _, answer = order(w, "remove", { id = "n3" })
+    local _, answer = admin(w, "remove", { id = "n3" })
     local function says(until_index)
       return select(2, w:hello("n3", "n1", { member_until = until_index + 1 }))
     end
@@ -315,7 +315,7 @@ describe("a node that is removed", function()
 
   it("is told so by a leader of its term where it has not read yet that it was let in, and by nobody else", function()
     local w <close> = cluster()
-    order(w, "remove", { id = "n3" })
+    admin(w, "remove", { id = "n3" })
     local term = w.n1.host:status().term
     local function says(name, said) return select(2, w:hello("n3", name, { member_until = 0, term = said })) end
     assert.equal("removed", says("n1", term))
@@ -380,12 +380,12 @@ describe("a node that is removed", function()
 end)
 
 describe("members", function()
-  it("whose word has come this very moment were heard of no time ago", function()
+  it("whose answer has come this very moment were heard of no time ago", function()
     local w <close> = cluster()
     w.n1:query "q"
     w:settle()
-    local members = w.n1.host:members()
-    assert.same({ 0, 0 }, { members[2].contact_ms, members[3].contact_ms })
+    local listed = w.n1.host:members()
+    assert.same({ 0, 0 }, { listed[2].contact_ms, listed[3].contact_ms })
   end)
 
   it("that never answered in this term were never heard of", function()
@@ -394,9 +394,9 @@ describe("members", function()
     w:isolate "n3"
     w:elect "n1"
     w:advance(150)
-    local members = w.n1.host:members()
-    assert.equal("userdata", type(members[3].contact_ms))
-    assert.equal("userdata", type(members[1].contact_ms)) -- oneself
+    local listed = w.n1.host:members()
+    assert.equal("userdata", type(listed[3].contact_ms))
+    assert.equal("userdata", type(listed[1].contact_ms)) -- oneself
     assert.equal(0, w.n1.host:members()[1].lag)
   end)
 end)
@@ -445,7 +445,7 @@ describe("a restarted node that reads of its removal", function()
     w:connect_all()
     w.hello = function() end -- hellos are lost
     local told = w.n3.peers_told
-    order(w, "remove", { id = "n3" })
+    admin(w, "remove", { id = "n3" })
     w:advance(400)
     assert.same({ told + 2, 0 }, { w.n3.peers_told, w.n3.stopped }) -- once for the new configuration
     w.hello = nil

@@ -38,7 +38,7 @@ describe("state_bytes_max of a new cluster", function()
     assert.equal(102 * MIB, setting(w.n3).value)
   end)
 
-  it("goes by the nodes that know their memory, even if one has said hello only while it was blank", function()
+  it("goes by the nodes that know their memory, even if one has said hello only while it was uninitialized", function()
     local w <close> = world.new { nodes = 4 }
     w.n3.options.memory_bytes = 512 * MIB
     for _, node in ipairs(w.nodes) do node:start() end
@@ -63,7 +63,7 @@ describe("state_bytes_max", function()
     end
   end)
 
-  it("refuses, and keeps no refusal: the same key is done once there is room", function()
+  it("refuses, and keeps no refusal: the same key is done once there is space", function()
     local w <close> = cluster({ GIB, GIB, GIB }, { state_bytes_max = MIB })
     local function keyed() return w.n1:submit("grow", { kind = "keyed", session = 5, sequence = 6 }) end
     local refused = keyed()

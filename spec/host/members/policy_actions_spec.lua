@@ -9,7 +9,8 @@ local world = require "host.world"
 local newcomer, join, roles, done = members.newcomer, members.join, members.roles, members.done
 local elect_at_once, status = support.elect_at_once, support.status
 
--- A policy whose words the spec changes as it goes: says.review; who joins is a learner. says.views: all it was shown.
+-- A policy whose answers the spec changes as it goes: says.review; who joins is a learner. says.views: all it was
+-- shown.
 -- options.n2: settings of that node alone.
 local function cluster(options)
   options = options or {}
@@ -214,13 +215,13 @@ describe("an answer that would take more than a minority of the votes", function
     assert.same({ 2, "evict n4" }, { status(w.n1).refused, status(w.n1).done_last })
   end)
 
-  it("is told of each word its own reason, where it has one", function()
+  it("is told of each action its own reason, where it has one", function()
     local w <close>, says = cluster()
     says.review = { { "evict", "n1" }, { "evict", "n2" }, { "admit", "learner" } }
     look(w, says)
     assert.equal(1, w.n1:logged "evict n1: it leads: transfer leadership first")
     assert.equal(1, w.n1:logged "evict n2: it would take more than a minority of the votes at once")
-    assert.equal(1, w.n1:logged "admit learner: it was not asked to let anybody in")
+    assert.equal(1, w.n1:logged "admit learner: it was not asked to admit a server")
     assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
   end)
 
@@ -237,7 +238,7 @@ describe("an answer that would take more than a minority of the votes", function
   end)
 end)
 
-describe("a word", function()
+describe("an action", function()
   it("names a server with all of its text: what goes on after a zero is another, who is nobody", function()
     local w <close>, says = cluster()
     for _, text in ipairs { "n3\0", "n3\0n2", "n3 ", "n", "", ("i"):rep(64), ("i"):rep(65), ("i"):rep(9000) } do

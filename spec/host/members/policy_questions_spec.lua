@@ -77,7 +77,7 @@ describe("a policy", function()
     assert.same({ 1, 1 }, { asked.reviews, asked.cases })
   end)
 
-  it("is not asked about all while leadership is handed over", function()
+  it("is not asked about all while leadership is transferred", function()
     local reviews = 0
     local w <close> = cluster(function()
       reviews = reviews + 1
@@ -147,7 +147,7 @@ describe("an answer about all servers", function()
     assert.equal(1, status(w.n1).refused)
   end)
 
-  it("says each word once", function()
+  it("says each action once", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
     w.n1.host:policy_decided(next_review(w, asked), base.pack { { "evict", "n8" }, { "evict", "n9" } })
@@ -244,7 +244,7 @@ describe("an answer about all servers", function()
     end)
   end
 
-  it("may have a thousand words and more, and the one that is safe is done", function()
+  it("may have a thousand actions and more, and the one that is safe is done", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
     local words = {}
@@ -338,11 +338,11 @@ describe("an answer about who wants to be let in", function()
     assert.equal("n1 n2 n3", ids(w.n1))
   end
 
-  it("lets nobody in by a word that is about members", function()
+  it("lets nobody in by an action that is about members", function()
     for _, verb in ipairs { "promote", "evict", "leader" } do lets_nobody_in { { verb, "voter" } } end
   end)
 
-  it("is none where it is not a sound list, though it begins like one", function()
+  it("is none where it is not a well-formed list, though it begins like one", function()
     for _, bytes in ipairs {
       base.pack { { "admit", "learner" } } .. "\xC0", base.pack { { "refuse", "no" } } .. "\xC0",
       base.pack { { "refuse", 5 } }, base.pack { { "admit", "learner", "x" } }, base.pack { { "refuse" } },

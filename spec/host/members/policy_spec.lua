@@ -15,7 +15,7 @@ local function cluster(policy, options)
   return world.cluster(options)
 end
 
--- A policy whose words the spec changes as it goes: says.admit, says.review.
+-- A policy whose answers the spec changes as it goes: says.admit, says.review.
 local function said()
   local says = { admit = { { "admit", "learner" } }, review = {} }
   return says, function(view)
@@ -115,7 +115,6 @@ describe("what a policy is shown", function()
 end)
 
 describe("labels", function()
-  local base = require "native.base"
 
   it("come with one that joins, are set and taken away by operators, and are shown to the policy", function()
     local says, policy = said()
@@ -227,7 +226,7 @@ describe("a server that joins", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
   end)
 
-  it("needs no word where there is no policy, or none any more", function()
+  it("needs no decision where there is no policy, or none any more", function()
     local _, policy = said()
     local w <close> = cluster(policy)
     join(w, "n4")
@@ -348,7 +347,7 @@ describe("the host refuses, and says why:", function()
     { "the same in two words", 3, {}, { { "evict", "n2" }, { "demote", "n3" } },
       "demote n3: it would take more than a minority of the votes at once" },
     { "to promote a voter", 3, {}, { { "promote", "n2" } }, "promote n2: it is a voter" },
-    { "to let somebody in unasked", 3, {}, { { "admit", "learner" } }, "it was not asked to let anybody in" },
+    { "to let somebody in unasked", 3, {}, { { "admit", "learner" } }, "it was not asked to admit a server" },
     { "a leader that is not heard", 3, { "n3" }, { { "leader", "n3" } }, "leader n3: it does not keep up" },
   }
   for _, row in ipairs(rows) do
@@ -412,9 +411,9 @@ describe("a policy that", function()
       w:advance(5000)
       assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
       assert.are.equal(1, w.n1:logged "the membership policy has failed, and nothing is changed")
-      local status = policy_status(w.n1)
-      assert.are.same({ true, row[3], 0 }, { status.active, status.problem, status.done })
-      assert.is_true(status.failed > 3 and status.failed == status.asked)
+      local policy = policy_status(w.n1)
+      assert.are.same({ true, row[3], 0 }, { policy.active, policy.problem, policy.done })
+      assert.is_true(policy.failed > 3 and policy.failed == policy.asked)
     end)
   end
 
@@ -545,7 +544,7 @@ describe("who wants to be let in", function()
     assert.are.equal(6, #asked)
   end)
 
-  it("is one of sixteen at most that are asked about at a time: the next one waits for a place", function()
+  it("is one of sixteen at most that are asked about at a time: the next one waits for a slot", function()
     local asked = {}
     local w <close> = lenient_cluster(function(view)
       if view.server then asked[view.server.id] = (asked[view.server.id] or 0) + 1 end
@@ -564,7 +563,7 @@ describe("who wants to be let in", function()
     assert.are.equal(w.n1.host:status().waiting, 17)
   end)
 
-  it("hears no verdict that was given to another question, or long ago", function()
+  it("uses no decision that was given to another question, or long ago", function()
     local answer, views = nil, {}
     local w <close> = lenient_cluster(function(view)
       if view.server then views[#views + 1] = view end
@@ -593,7 +592,7 @@ describe("who wants to be let in", function()
     assert.are.equal("the membership policy refuses n4: " .. ("r"):rep(400), body.message)
   end)
 
-  it("is let in by one answer of one word only", function()
+  it("is let in by one answer of one action only", function()
     for _, answer in ipairs {
       {}, { { "admit", "learner" }, { "admit", "learner" } }, { { "admit", "leader" } }, { { "promote", "n2" } },
     } do
@@ -602,7 +601,7 @@ describe("who wants to be let in", function()
       w:advance(500)
       local code, body = w.n1:told(request_id)
       assert.are.equal("unavailable", code)
-      local text = "the membership policy has failed, so nobody is let in: it is to admit or to refuse"
+      local text = "the membership policy has failed, so no server can join: it is to admit or to refuse"
       assert.is_truthy(body.message:find(text, 1, true), body.message)
       assert.are.equal(3, #w.n1.host:members())
     end
@@ -612,7 +611,8 @@ end)
 describe("leadership", function()
   it("is moved by a policy after four election timeouts of a reign, and sixteen after the last time", function()
     local wants, asked = "n2", false
-    local w <close> = lenient_cluster(function(view) return not view.server and asked and { { "leader", wants } } or {} end,
+    local w <close> = lenient_cluster(function(view) return not view.server and asked and { { "leader", wants } } or
+      {} end,
       { settings = { policy_interval_ms = 100, policy_voters_min = 1 } })
     w:elect "n3"
     w:elect "n1"

@@ -9,7 +9,7 @@ local newcomer, done = members.newcomer, members.done
 local cluster = world.cluster
 local CONFIGURATION = 1 -- a type of entries
 
-local function order(w, action, arguments)
+local function admin(w, action, arguments)
   return done(w, w.n1, w.n1:admin(action, arguments))
 end
 
@@ -40,7 +40,7 @@ end
 
 local function address(id) return "127.0.0.1:" .. 5000 + tonumber(id:match "%d+") end
 
--- ... and that is a learner before long; `arguments` of its order beside.
+-- ... and that is a learner before long; `arguments` of its request beside.
 local function learner(w, id, arguments)
   local asked = merged({ id = id, address = address(id), learner = true }, arguments)
   local t = w.n1:admin("add", asked)
@@ -60,13 +60,13 @@ describe("a server that is added", function()
     guest.id, guest.incarnation, guest.address = "n9", 99, address "n9"
     guest.cluster, guest.member_until, guest.term, guest.joining = 0, 0, 0, true
     assert(w.n1.host:receive_hello(guest))
-    assert.equal("ok", (order(w, "add", { id = "n9", address = address "n9", incarnation = 77, learner = true })))
+    assert.equal("ok", (admin(w, "add", { id = "n9", address = address "n9", incarnation = 77, learner = true })))
     assert.equal(77, server(w.n1, "n9").incarnation)
   end)
 
   it("is not taken for its former self: it has to say who it is now", function()
     local w <close> = cluster()
-    assert.equal("ok", (order(w, "remove", { id = "n3" })))
+    assert.equal("ok", (admin(w, "remove", { id = "n3" })))
     local t = w.n1:admin("add", { id = "n3", address = address "n3" })
     w:advance(300)
     assert.is_nil(w.n1:told(t))
@@ -85,7 +85,7 @@ describe("a server that is added", function()
     w:advance(5000)
     assert.equal("learner", role(w.n1, "n5"))
     assert.same({ zone = "voter", ["a.name"] = "x" }, labels(w.n1, "n5"))
-    local code, answer = order(w, "add", {
+    local code, answer = admin(w, "add", {
       id = "n6", address = address "n6", incarnation = 6, learner = true, labels = { ["moonclave.wants"] = "voter" },
     })
     assert.equal("bad_request", code)
@@ -104,7 +104,7 @@ describe("a server that is added", function()
   it("has labels that are names and texts, each shorter than 128 bytes, or is not added", function()
     local w <close> = cluster()
     local function add(wanted)
-      return order(w, "add", { id = "n5", address = address "n5", incarnation = 5, labels = wanted })
+      return admin(w, "add", { id = "n5", address = address "n5", incarnation = 5, labels = wanted })
     end
     local long, longest, far = ("l"):rep(127), ("l"):rep(128), ("l"):rep(9000)
     for _, bad in ipairs {
@@ -125,7 +125,7 @@ describe("a server that is added", function()
 
   it("is added once: a second time is a conflict", function()
     local w <close> = cluster()
-    local code, answer = order(w, "add", { id = "n3", address = address "n3", incarnation = 5 })
+    local code, answer = admin(w, "add", { id = "n3", address = address "n3", incarnation = 5 })
     assert.equal("conflict", code)
     assert.matches("n3 is a member already", answer.message)
   end)
@@ -135,7 +135,7 @@ describe("a node that asks to join", function()
   it("says who it is", function()
     local w <close> = cluster()
     for _, wrong in ipairs { 0, base.null } do
-      local code, answer = order(w, "join", { id = "n5", address = address "n5", incarnation = wrong })
+      local code, answer = admin(w, "join", { id = "n5", address = address "n5", incarnation = wrong })
       assert.equal("bad_request", code)
       assert.matches("it has no incarnation", answer.message)
     end
@@ -143,10 +143,10 @@ describe("a node that asks to join", function()
 
   it("under the id of a member is that one, perhaps at another address, or is told to wait for its removal", function()
     local w <close> = cluster()
-    local code, answer = order(w, "join", { id = "n3", address = address "n3", incarnation = 5 })
+    local code, answer = admin(w, "join", { id = "n3", address = address "n3", incarnation = 5 })
     assert.equal("wiped", code)
     assert.matches("another n3: remove it first", answer.message)
-    code = order(w, "join", { id = "n3", address = "127.0.0.1:5333", incarnation = w.n3.disk.incarnation })
+    code = admin(w, "join", { id = "n3", address = "127.0.0.1:5333", incarnation = w.n3.disk.incarnation })
     assert.equal("ok", code)
     assert.equal(5333, server(w.n1, "n3").addresses[1].port)
     assert.equal("voter", role(w.n1, "n3"))
@@ -158,7 +158,7 @@ describe("a learner", function()
     local w <close> = cluster()
     learner(w, "n5")
     local before = w.n1.host:status().configuration_index
-    local code, answer = order(w, "promote", { id = "n5" })
+    local code, answer = admin(w, "promote", { id = "n5" })
     assert.equal("ok", code)
     assert.equal("voter", role(w.n1, "n5"))
     assert.equal(answer.index, w.n1.host:status().configuration_index)
@@ -172,7 +172,7 @@ describe("a learner", function()
     w:isolate "n5"
     for i = 1, 5 do w.n1:submit("x" .. i) end
     w:advance(2000)
-    assert.equal("ok", (order(w, "promote", { id = "n5" })))
+    assert.equal("ok", (admin(w, "promote", { id = "n5" })))
     w:advance(3000)
     assert.equal("learner", role(w.n1, "n5"))
     w:heal "n5"
@@ -187,9 +187,9 @@ describe("a learner", function()
     learner(w, "n5")
     w:isolate "n5"
     w:advance(2000)
-    assert.equal("ok", (order(w, "promote", { id = "n5", force = false })))
+    assert.equal("ok", (admin(w, "promote", { id = "n5", force = false })))
     assert.equal("learner", role(w.n1, "n5"))
-    assert.equal("ok", (order(w, "promote", { id = "n5", force = true })))
+    assert.equal("ok", (admin(w, "promote", { id = "n5", force = true })))
     assert.equal("voter", role(w.n1, "n5"))
     assert.same({}, labels(w.n1, "n5"))
   end)
@@ -199,9 +199,9 @@ describe("a learner", function()
     learner(w, "n5")
     w:isolate "n5"
     w:advance(2000)
-    assert.equal("ok", (order(w, "promote", { id = "n5" })))
+    assert.equal("ok", (admin(w, "promote", { id = "n5" })))
     assert.same({ ["moonclave.wants"] = "voter" }, labels(w.n1, "n5"))
-    assert.equal("ok", (order(w, "demote", { id = "n5" })))
+    assert.equal("ok", (admin(w, "demote", { id = "n5" })))
     w:heal "n5"
     w:advance(3000)
     assert.equal("learner", role(w.n1, "n5"))
@@ -211,7 +211,7 @@ describe("a learner", function()
   it("is one that is there: nobody else is promoted or demoted", function()
     local w <close> = cluster()
     for _, action in ipairs { "promote", "demote" } do
-      local code, answer = order(w, action, { id = "n9" })
+      local code, answer = admin(w, action, { id = "n9" })
       assert.equal("not_found", code)
       assert.matches("n9", answer.message)
     end
@@ -222,7 +222,7 @@ describe("a learner", function()
     w:isolate "n3"
     w:advance(2000)
     local before = w.n1.host:status().configuration_index
-    local code, answer = order(w, "promote", { id = "n3" })
+    local code, answer = admin(w, "promote", { id = "n3" })
     assert.same({ "ok", before }, { code, answer.index })
     assert.equal(before, w.n1.host:status().configuration_index)
     assert.same({}, labels(w.n1, "n3"))
@@ -234,7 +234,7 @@ describe("a learner", function()
     for i, node in ipairs(w.nodes) do
       made.servers[i] = {
         id = node.id, incarnation = node.disk.incarnation, role = i == 1 and 0 or 1, priority = 0,
-        labels = i == 2 and { { "moonclave.wants", "witness" } } or {},
+        labels = i == 2 and { { "moonclave.wants", "later" } } or {},
         addresses = { { kind = "node", host = "127.0.0.1", port = 5000 + i } },
       }
     end
@@ -244,8 +244,8 @@ describe("a learner", function()
     w:elect "n1"
     w:advance(5000)
     assert.equal("learner", role(w.n1, "n2"))
-    assert.same({ ["moonclave.wants"] = "witness" }, labels(w.n1, "n2"))
-    assert.equal("ok", (order(w, "promote", { id = "n2" })))
+    assert.same({ ["moonclave.wants"] = "later" }, labels(w.n1, "n2"))
+    assert.equal("ok", (admin(w, "promote", { id = "n2" })))
     assert.equal("voter", role(w.n1, "n2"))
     w:__close()
   end)
@@ -253,9 +253,9 @@ describe("a learner", function()
   it("becomes a voter as soon as it has caught up", function()
     local w <close> = world.cluster()
     w.n3.held = true
-    order(w, "demote", { id = "n3" })
+    admin(w, "demote", { id = "n3" })
     w:advance(1100)
-    order(w, "promote", { id = "n3" })
+    admin(w, "promote", { id = "n3" })
     w:advance(200)
     w.n3.held = false
     w:settle()
@@ -276,7 +276,7 @@ describe("a learner that has caught up and is to vote", function()
     learner(w, "n5")
     w:isolate "n5"
     w:advance(2000)
-    assert.equal("ok", (order(w, "promote", { id = "n5" })))
+    assert.equal("ok", (admin(w, "promote", { id = "n5" })))
     meanwhile()
     w:heal "n5"
   end
@@ -299,7 +299,7 @@ describe("a learner that has caught up and is to vote", function()
     assert.equal(1, w.n1:logged "n5 has caught up")
   end)
 
-  it("waits while leadership is handed over", function()
+  it("waits while leadership is transferred", function()
     local w <close> = cluster()
     local t
     caught_up_while(w, function()
@@ -319,7 +319,7 @@ describe("a learner that has caught up and is to vote", function()
   it("is not made one by a leader that stops", function()
     local w <close> = cluster()
     caught_up_while(w, function()
-      assert.equal("ok", (order(w, "set", { voters = { "n1" } })))
+      assert.equal("ok", (admin(w, "set", { voters = { "n1" } })))
       w:advance(2000)
       w.n1:submit("waits", { timeout_ms = 60000 })
       w.n1.held = true
@@ -335,13 +335,13 @@ describe("the voters that are set", function()
   it("are a list of ids of servers that are there", function()
     local w <close> = cluster()
     for _, bad in ipairs { 5, "n1", {}, { 5 }, { "n1", true }, { "n1\0" }, { ("i"):rep(65) }, { ("i"):rep(9000) } } do
-      local code, answer = order(w, "set", { voters = bad })
+      local code, answer = admin(w, "set", { voters = bad })
       assert.equal("bad_request", code)
       assert.matches("`voters` is a list of ids", answer.message)
     end
-    assert.equal("bad_request", (order(w, "set")))
+    assert.equal("bad_request", (admin(w, "set")))
     for _, unknown in ipairs { ("i"):rep(64), "n9", "" } do
-      local code, answer = order(w, "set", { voters = { "n1", unknown } })
+      local code, answer = admin(w, "set", { voters = { "n1", unknown } })
       assert.equal("not_found", code)
       assert.matches("joins as a learner first", answer.message)
     end
@@ -352,7 +352,7 @@ describe("the voters that are set", function()
     local w <close> = cluster()
     learner(w, "n5")
     learner(w, "n6")
-    assert.equal("ok", (order(w, "set", { voters = { "n1", "n2", "n6" } })))
+    assert.equal("ok", (admin(w, "set", { voters = { "n1", "n2", "n6" } })))
     w:advance(1000)
     assert.same({ "voter", "voter", "learner", "voter" },
       { role(w.n1, "n1"), role(w.n1, "n2"), role(w.n1, "n5"), role(w.n1, "n6") })
@@ -365,11 +365,11 @@ describe("the voters that are set", function()
     learner(w, "n5")
     w:isolate "n5"
     w:advance(2000)
-    local code, answer = order(w, "set", { voters = { "n1", "n2", "n3", "n5" } })
+    local code, answer = admin(w, "set", { voters = { "n1", "n2", "n3", "n5" } })
     assert.equal("unavailable", code)
     assert.matches("has not caught up", answer.message)
     assert.equal("learner", role(w.n1, "n5"))
-    assert.equal("ok", (order(w, "set", { voters = { "n1", "n2", "n3", "n5" }, force = true })))
+    assert.equal("ok", (admin(w, "set", { voters = { "n1", "n2", "n3", "n5" }, force = true })))
     assert.equal("voter", role(w.n1, "n5"))
   end)
 end)

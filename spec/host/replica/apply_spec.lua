@@ -295,7 +295,7 @@ describe("a machine that gets no memory", function()
 end)
 
 describe("after an entry that took long", function()
-  -- Are the writes of a new command handed over a turn before the committed one is applied?
+  -- Are the writes of a new command transferred a turn before the committed one is applied?
   local function writes_first(apply_us)
     local w <close> = world.lone { apply_slice_us = 1000 }
     w.n1.on_apply = function() w.now = w.now + apply_us end
@@ -330,7 +330,7 @@ describe("an entry that this program cannot apply", function()
     return w.n1.fatal or {}
   end
 
-  it("stops the node, with a word about it: a type of a later program", function()
+  it("stops the node, with a message: a type of a later program", function()
     local fatal = start_with(3, 3, "new")
     assert.are.equal("version", fatal.code)
     assert.is_truthy(fatal.text:find("deploy", 1, true))

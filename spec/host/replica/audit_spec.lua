@@ -49,7 +49,7 @@ describe("an audit", function()
     assert.equal("unavailable", w.n3:order "snapshot")
     w:isolate "n3"
     w:advance(500)
-    assert.is_true(#support.notes(w.n3, "least") > 2) -- it keeps asking, though it does not compare
+    assert.is_true(#support.notes(w.n3, "min_index") > 2) -- it keeps asking, though it does not compare
     assert.same({ "diverged" }, { consistency(w.n3), w.n3.disk.snapshot, w.n3.disk.consistency })
     assert.equal("consistent", consistency(w.n3:restart()))
   end)

@@ -1,6 +1,6 @@
 -- Deploying another version of the app: all nodes switch at one index, or all refuse it.
 local base = require "native.base"
-local deaths = require "host.crash_support"
+local crashes = require "host.crash_support"
 local formats = require "native.formats"
 local support = require "host.snapshot_support"
 local world = require "host.world"
@@ -272,7 +272,7 @@ describe("a deploy that a node dies of", function()
     w:settle()
     w:advance(150)
     local index = #w.n1.disk.entries
-    deaths.die_twice(w)
+    crashes.die_twice(w)
     local leader
     for _, node in ipairs(w.nodes) do
       assert.equal(index, node.host:status().halted_at)
@@ -413,7 +413,7 @@ describe("a deploy that takes many turns", function()
     assert.equal(0, w.n1.host:status().snapshot.taken) -- no other one follows
   end)
 
-  it("begins again in the next life", function()
+  it("begins again in the next process", function()
     local w <close> = cluster()
     local _, steps = halfway(w, w.n1, 10)
     w.n1:restart()
@@ -424,7 +424,7 @@ describe("a deploy that takes many turns", function()
     same_everywhere(w)
   end)
 
-  it("is nobody's death when the node is stopped in the middle, and is given up", function()
+  it("is no crash when the node is stopped in the middle, and is given up", function()
     local w <close> = cluster(1)
     halfway(w, w.n1, 10)
     w.n1.host:stop()
@@ -505,7 +505,7 @@ describe("a deploy that takes many turns", function()
       w:lose(node.id, "n3")
     end
     -- n1 and n2 have died of it twice.
-    for _, node in ipairs { w.n1, w.n2 } do node:start { deadly = index, deaths = 2 } end
+    for _, node in ipairs { w.n1, w.n2 } do node:start { crash_index = index, crashes = 2 } end
     w:connect("n1", "n2")
     w.n3.machine.upgrade.left = 1 << 40
     w.n3.turn = function(node) node.host:turn() end

@@ -31,7 +31,7 @@ describe("a repair", function()
     support.answer(node, "n2", last(node, "round").hash)
     write(w, 0)
     assert.equal(8, last(node, "round").index)
-    outvote(node, { trail = { support.WRONG, support.WRONG, 6 } })
+    outvote(node, { history = { support.WRONG, support.WRONG, 6 } })
     assert.equal(1, node:logged "answered 'pay%?' at entry 6 with ok, and the repair undoes that outcome; 2 later")
     assert.equal(2, node:logged "also answered 'INCR' at entry")
   end)
@@ -68,7 +68,7 @@ describe("a repair", function()
     w:heal "n2"
     w:connect_all()
     w:advance(300)
-    assert.same({ "diverged", "n1", {} }, { consistency(node), node.leader, notes(node, "least") })
+    assert.same({ "diverged", "n1", {} }, { consistency(node), node.leader, notes(node, "min_index") })
   end)
 
   it("waits twice as long after each relapse within 600 election timeouts", function()
@@ -86,10 +86,10 @@ describe("a repair", function()
       outvote(node)
       if seconds > 0 then
         pass(seconds * 1000 - 1)
-        assert.is_nil(last(node, "least"))
+        assert.is_nil(last(node, "min_index"))
         pass(1)
       end
-      assert.is_table(last(node, "least"))
+      assert.is_table(last(node, "min_index"))
       w:advance(1000)
       assert.equal("consistent", consistency(node))
     end
@@ -118,7 +118,7 @@ describe("a node that fetches a snapshot", function()
     end
     assert.same({}, node.notes)
     say(node, "n1", piece)
-    assert.same({ { least = 6, offset = 4096, to = "n1" } }, node.notes)
+    assert.same({ { min_index = 6, offset = 4096, to = "n1" } }, node.notes)
     assert.is_nil(node.evidence)
   end)
 
@@ -141,7 +141,7 @@ describe("a node that fetches a snapshot", function()
     assert.is_nil(node.disk.taking)
     w:advance(1000)
     say(node, "n1", piece) -- too old by now
-    assert.same({ 7 }, { last(node, "least").least, node.disk.taking })
+    assert.same({ 7 }, { last(node, "min_index").min_index, node.disk.taking })
   end)
 
   for name, happen in pairs {
@@ -175,7 +175,7 @@ describe("a node that fetches a snapshot", function()
     w:advance(200)
     write(w, 1)
     w.n1:order "snapshot"
-    say(w.n1, "n2", { least = 5 })
+    say(w.n1, "n2", { min_index = 5 })
     w.n1:order("transfer", { id = "n3" })
     node.held = false
     w:advance(300)
@@ -190,7 +190,7 @@ describe("a node that fetches a snapshot", function()
     node.notes, w.n1.muted = {}, false
     node:restart()
     w:advance(100)
-    assert.same({ "diverged" }, { consistency(node), last(node, "least") })
+    assert.same({ "diverged" }, { consistency(node), last(node, "min_index") })
     w:connect_all()
     w:advance(600)
     assert.equal("consistent", consistency(node))
@@ -198,17 +198,17 @@ describe("a node that fetches a snapshot", function()
 end)
 
 describe("a node that is asked for a snapshot", function()
-  local ASK = { least = 5, offset = 0 }
+  local ASK = { min_index = 5, offset = 0 }
 
   it("takes one, and sends it once it has compared its state there", function()
     local w <close>, node = cluster "n1"
     node:request "x"
-    for _ = 1, 2 do say(node, "n2", { least = 6 }) end
+    for _ = 1, 2 do say(node, "n2", { min_index = 6 }) end
     assert.same({ 6, 6, {} }, { node.disk.snapshot.index, #node.disk.entries, notes(node, "meta") })
     w:advance(200)
     for asked, sent in pairs { [7] = 7, [node.disk.snapshot.size] = 0 } do
       node.notes = {}
-      support.hear(node, "n2", { least = 5, offset = asked })
+      support.hear(node, "n2", { min_index = 5, offset = asked })
       say(node, "n3", ASK) -- one read at a time
       assert.same({ 1, "n2", sent }, { #node.notes, node.notes[1].to, node.notes[1].offset })
     end
@@ -217,12 +217,12 @@ describe("a node that is asked for a snapshot", function()
   it("takes no other for two election timeouts, nor one that is too old", function()
     local w <close>, node = cluster "n1"
     for _ = 1, 2 do say(node, "n2", ASK) end
-    say(node, "n3", { least = 6 })
+    say(node, "n3", { min_index = 6 })
     w:advance(1999)
     assert.equal(5, node.disk.snapshot.index)
     w:advance(1)
     assert.equal(6, node.disk.snapshot.index)
-    say(node, "n3", { least = 8 })
+    say(node, "n3", { min_index = 8 })
     assert.equal(6, node.disk.snapshot.index)
   end)
 

@@ -269,9 +269,9 @@ describe("what comes in", function()
   it("is as long as was said: no byte more", function()
     local w <close> = lone()
     for _, size in ipairs { #sound.bytes - 1, 50, 0 } do
-      refused(w, with_meta(sound, { size = size }), "there are bytes behind its end")
+      refused(w, with_meta(sound, { size = size }), "there are bytes after its end")
     end
-    refused(w, with_meta(sound, { size = #sound.bytes + 1, bytes = sound.bytes .. "x" }), "bytes behind its last tree")
+    refused(w, with_meta(sound, { size = #sound.bytes + 1, bytes = sound.bytes .. "x" }), "bytes after its last tree")
   end)
 
   it("is all there at the commit, to the last byte and the last tree", function()

@@ -90,7 +90,7 @@ describe("a node that starts from a snapshot", function()
       w.n1.host:snapshot_done { kind = "read", token = job.token, code = report.code,
         bytes = report.more and snapshot.bytes .. "x" or report.bytes }
       assert.equal("corrupt", w.n1.fatal.code)
-      assert.matches("it is not all there", w.n1.fatal.text)
+      assert.matches("its file is incomplete", w.n1.fatal.text)
     end
   end)
 

@@ -199,7 +199,8 @@ describe("a session", function()
     open(s, 9)
   end)
 
-  it("past session_bytes_max runs nothing new, but answers retries, and goes on where it makes its own room", function()
+  it("past session_bytes_max runs nothing new, but answers retries, and goes on where it makes its own space",
+    function()
     local s = machine { session_bytes_max = 65536, session_window = 2 }
     open(s, 3)
     open(s, 4)

@@ -80,10 +80,10 @@ describe("the cluster's settings", function()
         assert.equal(6, entry.type)
         assert.equal(bytes[node], entry.payload)
         for name, v in pairs(values) do
-          local setting = one.host:config().settings[name]
+          local shown = one.host:config().settings[name]
           local wanted = v == "1MiB" and MIB or v
           assert.same({ wanted, "changed", index, "cluster" },
-            { setting.value, setting.source, setting.index, setting.scope })
+            { shown.value, shown.source, shown.index, shown.scope })
           assert.equal(wanted, one.machine.settings[name])
           assert.equal(wanted, one.settings[name]) -- the node is told as well
         end
@@ -94,11 +94,11 @@ describe("the cluster's settings", function()
 
   it("as they were when the cluster began come from there", function()
     local w <close> = cluster { session_window = 9 }
-    local setting = w.n2.host:config().settings.session_window
+    local shown = w.n2.host:config().settings.session_window
     assert.same({ 9, "cluster", 128, 1, 4096, "replies" },
-      { setting.value, setting.source, setting.default, setting.min, setting.max, setting.unit })
-    assert.equal(base.null, setting.index)
-    assert.equal(base.null, setting.restart)
+      { shown.value, shown.source, shown.default, shown.min, shown.max, shown.unit })
+    assert.equal(base.null, shown.index)
+    assert.equal(base.null, shown.restart)
   end)
 
   it("are what they were where a change is refused: all of it", function()
@@ -129,7 +129,7 @@ describe("the cluster's settings", function()
     assert.matches("clients_max is named twice", select(2, w.n1:told(twice)).message, 1, true)
   end)
 
-  it("that were sound one by one, and are not together, are refused by the later entry: everywhere alike", function()
+  it("that were valid one by one, and are not together, are refused by the later entry: everywhere alike", function()
     local w <close> = cluster()
     local a = w.n1:admin("config", { command_memory_max = "16MiB" })
     local b = w.n1:admin("config", { block_bytes_max = "17MiB" }) -- looked at before the first is applied
@@ -209,8 +209,8 @@ describe("the cluster's settings", function()
     w:lose("n1", "n2")
     w.n1:start { settings = { session_window = 99 } } -- and from its own one
     w:settle()
-    local setting = w.n1.host:config().settings.session_window
-    assert.same({ 7, "changed", index, 99 }, { setting.value, setting.source, setting.index, setting.started_with })
+    local shown = w.n1.host:config().settings.session_window
+    assert.same({ 7, "changed", index, 99 }, { shown.value, shown.source, shown.index, shown.started_with })
     assert.same({ 7, 1000000 }, { w.n1.machine.settings.session_window, w.n1.machine.settings.command_steps_max })
   end)
 
@@ -307,8 +307,8 @@ describe("a node's own setting", function()
     local last = w.n1.host:status().last_index
     local code, id = set(w, "n2", { request_timeout_ms = "2s", waiting_requests_max = 5 })
     assert.same({ "ok", "n2" }, { code, id })
-    local setting = w.n2.host:config().settings.request_timeout_ms
-    assert.same({ 2000, "changed", "node" }, { setting.value, setting.source, setting.scope })
+    local shown = w.n2.host:config().settings.request_timeout_ms
+    assert.same({ 2000, "changed", "node" }, { shown.value, shown.source, shown.scope })
     assert.same({ 2000, 5 }, { w.n2.settings.request_timeout_ms, w.n2.settings.waiting_requests_max })
     assert.equal(5000, value(w.n1, "request_timeout_ms"))
     assert.equal(last, w.n1.host:status().last_index)
@@ -412,7 +412,8 @@ describe("an action", function()
   it("changes settings only where it is [config, arguments] and nothing more", function()
     local w <close> = cluster()
     local config, arguments = base.pack "config", base.pack { waiting_requests_max = 9 }
-    assert.same({ "ok", 9 }, { (ask(w, "n1", "\x92" .. config .. arguments)), setting(w.n1, "waiting_requests_max").value })
+    assert.same({ "ok", 9 }, { (ask(w, "n1", "\x92" .. config .. arguments)),
+      setting(w.n1, "waiting_requests_max").value })
     local other = base.pack { waiting_requests_max = 11 }
     for name, body in pairs {
       ["a map"] = "\x82" .. config .. other .. config .. other, ["three"] = "\x93" .. config .. other .. "\1",
@@ -448,7 +449,8 @@ describe("the arguments", function()
       assert.equal("bad_request", code)
       assert.matches("the arguments are {name: value}", message, 1, true)
     end
-    assert.same({ 100000, "default" }, { setting(w.n2, "waiting_requests_max").value, setting(w.n2, "waiting_requests_max").source })
+    assert.same({ 100000, "default" },
+      { setting(w.n2, "waiting_requests_max").value, setting(w.n2, "waiting_requests_max").source })
   end)
 
   it("may be 0, true and false, and nothing else but numbers and texts", function()
@@ -462,9 +464,10 @@ describe("the arguments", function()
       assert.equal("bad_request", code)
       assert.matches("waiting_requests_max is " .. said .. ": it must be a whole number", message, 1, true)
     end
-    for _, value in ipairs { "\xC0", "\xCB" .. ("\0"):rep(8), "\xCB\x3F\xF8" .. ("\0"):rep(6), "\x90", "\x80", "\x91\1",
+    for _, wrong in ipairs { "\xC0", "\xCB" .. ("\0"):rep(8), "\xCB\x3F\xF8" .. ("\0"):rep(6), "\x90", "\x80", "\x91\1",
       "\x81\1\1", "\xCF" .. ("\xFF"):rep(8), "\xD9\x40" .. ("1"):rep(64) } do
-      local code, message = ask(w, "n1", "\x92" .. base.pack "config" .. "\x81" .. base.pack "waiting_requests_max" .. value)
+      local code, message = ask(w, "n1", "\x92" .. base.pack "config" .. "\x81" .. base.pack "waiting_requests_max" ..
+        wrong)
       assert.equal("bad_request", code)
       assert.matches("waiting_requests_max: a value is a whole number, or a text", message, 1, true)
     end
@@ -558,7 +561,8 @@ describe("a change", function()
   it("of a node's own that was named, changed or not, is its own from then on; no other is", function()
     local w <close> = cluster()
     local before = w.n2.host:config().settings
-    assert.equal("ok", (ask_config(w, "n2", { waiting_requests_max = 5, trailing_entries = 10000, heartbeat_ms = 100 })))
+    assert.equal("ok", (ask_config(w, "n2",
+      { waiting_requests_max = 5, trailing_entries = 10000, heartbeat_ms = 100 })))
     for name, now in pairs(w.n2.host:config().settings) do
       local named = name == "waiting_requests_max" or name == "trailing_entries"
       assert.equal(named and "changed" or before[name].source, now.source, name)
@@ -598,7 +602,8 @@ describe("what was given at the start", function()
     assert.same({ 600, "changed", base.null },
       { setting(w.n3, "waiting_requests_max").value, setting(w.n3, "waiting_requests_max").source,
         setting(w.n3, "waiting_requests_max").started_with })
-    assert.same({ 500, "flag" }, { setting(w.n4, "waiting_requests_max").value, setting(w.n4, "waiting_requests_max").source })
+    assert.same({ 500, "flag" },
+      { setting(w.n4, "waiting_requests_max").value, setting(w.n4, "waiting_requests_max").source })
   end)
 
   it("and was unsound in itself is not blamed on the cluster", function()
@@ -642,7 +647,7 @@ describe("what a node says of its settings", function()
     assert.is_true(#found > 40)
     assert.same({ config.applied_index, "n1" }, { (w.n1.host:applied()), config.id })
     local help = config.settings.leases.help
-    assert.same({ default = 0, help = help, index = base.null, least = 0, most = 1, restart =
+    assert.same({ default = 0, help = help, index = base.null, min = 0, max = 1, restart =
       "leases of other nodes depend on what this one promises", scope = "node",
       source = "default", started_with = base.null, unit = "0 or 1", value = 0 }, config.settings.leases)
     assert.matches("^1: the leader's lease", help)

@@ -1,13 +1,13 @@
 -- Entries that crash a node: it halts before an entry that has crashed it twice in a row, and an operator can have that
 -- entry skipped on every node.
 local base = require "native.base"
-local deaths = require "host.crash_support"
+local crashes = require "host.crash_support"
 local formats = require "native.formats"
 local support = require "host.snapshot_support"
 local wire = require "native.wire"
 local world = require "host.world"
 
-local again, die_twice = deaths.again, deaths.die_twice
+local again, die_twice = crashes.again, crashes.die_twice
 local NEVER = support.NEVER
 local SKIP = 7
 
@@ -54,7 +54,7 @@ end
 -- A SKIP after everything that is on a stopped node's disk.
 local function append_skip(node, index) node:plant { type = 7, payload = base.pack { index = index } } end
 
--- Another life of n1, alone, until it leads and nothing is left to do.
+-- Another process of n1, alone, until it leads and nothing is left to do.
 local function restart_alone(w, changes)
   w.n1:restart(changes)
   for _ = 1, 5 do
@@ -118,7 +118,7 @@ describe("an entry that a node dies of", function()
     assert.are.equal(index - 1, status.applied_index)
     assert.is_true(status.commit_index > index)
     assert.is_false(w.n1.host:ready())
-    assert.are.equal(1, w.n1:logged("error entry " .. index .. ", a command, was the death of this node"))
+    assert.are.equal(1, w.n1:logged("error entry " .. index .. ", a command, crashed this node"))
   end)
 
   it("that it survives is forgotten", function()
@@ -267,7 +267,7 @@ describe("skipping it", function()
   it("is for commands: a node that dies of the app itself stays halted", function()
     local w <close> = world.elected { nodes = 1 }
     assert.are.equal(2, formats.entry_decode(w.n1.disk.entries[2]).type)
-    again(w, w.n1, { deadly = 2, deaths = 2 })
+    again(w, w.n1, { crash_index = 2, crashes = 2 })
     w:elect "n1"
     w:advance(300)
     -- The host only counts what it is told of commands and the app: INIT is halted before like them.
@@ -376,7 +376,7 @@ describe("a node that has SKIP in its log", function()
     same_everywhere(w)
   end)
 
-  it("and has applied the entry stops; its next life goes back and skips", function()
+  it("and has applied the entry stops; its next process goes back and skips", function()
     local w <close> = cluster()
     -- n3 has more memory than the others, and n2 leads.
     w.n3.strong = true
@@ -454,7 +454,7 @@ describe("a SKIP in the log", function()
     local index = halts(w)
     assert.equal("ok", (told(w.n1, index)))
     assert.equal(1, w.n1:logged("entry " .. index .. " is skipped: this node applies again"))
-    restart_alone(w, { deadly = index, deaths = 2 })
+    restart_alone(w, { crash_index = index, crashes = 2 })
     assert.is_nil(w.n1.fatal)
     assert.equal(0, w.n1.host:status().halted_at)
     assert.equal(0, w.n1:logged "applies again")
@@ -485,7 +485,7 @@ describe("a SKIP that was on its way to the disk", function()
     return w, index
   end
 
-  it("and had no room there is none: the entry that comes in its place counts", function()
+  it("and had no space there is none: the entry that comes in its place counts", function()
     local w <close>, index = three()
     w:isolate "n1"
     w.n1:admin("skip", { index = index })
@@ -510,7 +510,7 @@ describe("a SKIP that was on its way to the disk", function()
   end)
 end)
 
-describe("an entry that former lives died of", function()
+describe("an entry that crashed earlier processes", function()
   it("is forgotten by one that starts from a snapshot with it: no entry may follow for a long time", function()
     local w <close> = world.cluster { settings = NEVER }
     w.n1:submit "c1"
@@ -519,13 +519,13 @@ describe("an entry that former lives died of", function()
     w.n1:order "snapshot"
     local index = w.n1.disk.snapshot.index
     for _, node in ipairs(w.nodes) do node:crash() end
-    for _, deadly in ipairs { index + 1, index, index - 1 } do
-      w.n1.page = { applying = 0, suspect = deadly, count = 2 }
+    for _, crash_index in ipairs { index + 1, index, index - 1 } do
+      w.n1.page = { applying = 0, suspect = crash_index, count = 2 }
       w.n1:start()
       w:settle()
       assert.equal("c1 c2", bodies(w.n1))
       assert.is_false(w.n1.host:is_leader())
-      assert.same(deadly > index and { deadly, 2 } or { 0, 0 }, { w.n1.page.suspect, w.n1.page.count })
+      assert.same(crash_index > index and { crash_index, 2 } or { 0, 0 }, { w.n1.page.suspect, w.n1.page.count })
       w.n1:crash()
     end
   end)
@@ -633,7 +633,7 @@ end)
 describe("a halted node", function()
   it("is no longer ready, and refuses the queries that wait for the entry", function()
     local w <close> = world.cluster { settings = { follower_reads = 1 } }
-    deaths.again(w, w.n3, { deadly = 3, deaths = 2 })
+    crashes.again(w, w.n3, { crash_index = 3, crashes = 2 })
     assert.is_true(w.n3.host:ready())
     w.n3.held = true
     w.n1:submit "x"
@@ -649,7 +649,7 @@ describe("a halted node", function()
     local w <close> = world.lone()
     w.n1:submit "exhaust"
     w:settle()
-    deaths.die_twice(w)
+    crashes.die_twice(w)
     local request_id = w.n1:query "q"
     w.n1:turn()
     assert.same({ 0, "unavailable" }, { w.n1:counters().read_rounds, w.n1:answer(request_id) })

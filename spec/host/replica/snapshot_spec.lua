@@ -38,8 +38,8 @@ local function jobs(node, kind)
   return list
 end
 
-local function done(node, job, fields)
-  node.host:snapshot_done(merged({ kind = job.kind, token = job.token }, fields))
+local function done(node, one, fields)
+  node.host:snapshot_done(merged({ kind = one.kind, token = one.token }, fields))
 end
 
 -- A snapshot of about half a megabyte has begun, and the disk has not done anything yet.
@@ -53,7 +53,7 @@ end
 
 local function job_count(node, kind)
   local count = 0
-  for _, job in ipairs(node.jobs) do count = count + (job.kind == kind and 1 or 0) end
+  for _, one in ipairs(node.jobs) do count = count + (one.kind == kind and 1 or 0) end
   return count
 end
 
@@ -301,7 +301,7 @@ describe("a snapshot by hand", function()
     assert.equal("unavailable", w.n1.replies[request_id].code)
   end)
 
-  it("is told when there is no room, and tried again by itself", function()
+  it("is told when there is no space, and tried again by itself", function()
     local w <close> = lone()
     write(w, 3)
     for _, where in ipairs { "begin", "write", "finish" } do
@@ -419,7 +419,7 @@ describe("a leader's snapshot", function()
     assert.is_truthy(w.n3.replies[request_id])
   end)
 
-  it("is offered again when the follower has no room for it", function()
+  it("is offered again when the follower has no capacity for it", function()
     local w <close> = left_behind()
     w.n3.held = true
     w:heal "n3"
@@ -461,8 +461,8 @@ describe("a snapshot being taken", function()
 
   it("is written in pieces that are worth it", function()
     local w <close> = large()
-    for _, job in ipairs(jobs(w.n1, "write")) do
-      assert.is_true(#job.bytes >= PIECE and #job.bytes < PIECE + 2 * SLICE, #job.bytes)
+    for _, one in ipairs(jobs(w.n1, "write")) do
+      assert.is_true(#one.bytes >= PIECE and #one.bytes < PIECE + 2 * SLICE, #one.bytes)
     end
   end)
 
@@ -509,7 +509,7 @@ describe("a snapshot being taken", function()
     w.now = from + 300000
     w.n1:turn()
     assert.equal(1, #jobs(w.n1, "begin"))
-    assert.equal(1, w.n1:logged "no room for a snapshot")
+    assert.equal(1, w.n1:logged "no space for a snapshot")
   end)
 
   it("makes nothing of reports about one that was given up", function()
@@ -520,7 +520,7 @@ describe("a snapshot being taken", function()
     w.n1:admin "snapshot"
     w.n1:turn()
     assert.equal(AHEAD, #jobs(w.n1, "write"))
-    for _, job in ipairs(old) do done(w.n1, job) end
+    for _, one in ipairs(old) do done(w.n1, one) end
     done(w.n1, { kind = "finish", token = old[1].token }, { offset = 5 })
     w.n1:turn()
     assert.equal(AHEAD, #jobs(w.n1, "write"))

@@ -1,5 +1,5 @@
 -- A full disk refuses writes, and a failed disk ends the node.
-local deaths = require "host.crash_support"
+local crashes = require "host.crash_support"
 local world = require "host.world"
 
 local cluster = world.cluster
@@ -25,7 +25,7 @@ describe("a full disk", function()
     assert.is_truthy(leader:request("y"):match "^ok")
     w.n1.held = nil
     w:advance(2000)
-    assert.are.equal(1, w.n1:logged "info there is room on the disk again")
+    assert.are.equal(1, w.n1:logged "info the disk has free space again")
     assert.is_false(w.n1.host:status().disk_full)
     assert.are.equal(w.n2.host:applied(), w.n1.host:applied())
   end)
@@ -193,7 +193,7 @@ describe("a node whose disk does not answer", function()
 
   it("answers the queries whose index it has applied, even over many turns", function()
     local w <close> = world.cluster { settings = { follower_reads = 1 } }
-    deaths.again(w, w.n2, { apply_slice_us = 1000 })
+    crashes.again(w, w.n2, { apply_slice_us = 1000 })
     w.n2.held, w.n2.on_query = true, function() w:pass(1000) end
     w.n2:query "first"
     local request_id = w.n2:query "second"

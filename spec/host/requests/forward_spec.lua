@@ -90,7 +90,7 @@ describe("a follower", function()
     w:deliver_all()
     w.n2:turn()
     assert.is_nil(w.n2:answer(t))
-    w:advance(500) -- n1 hands over before it goes
+    w:advance(500) -- n1 transfers leadership before it goes
     assert.are.equal(1, w.n1.stopped)
     assert.are.equal("ok done 1 x", w.n2:answer(t))
   end)
@@ -196,7 +196,7 @@ describe("without a leader", function()
 
   it("requests are certainly not done when their time is over", function()
     local w <close> = world.new { nodes = 3 }
-    w.n1:start() -- blank, even
+    w.n1:start() -- uninitialized, even
     local t, q = w.n1:submit("x", { timeout_ms = 200 }), w.n1:query("q", { timeout_ms = 200 })
     w:advance(250)
     assert.are.equal("unavailable", w.n1:answer(t))
@@ -322,7 +322,7 @@ describe("a leader that says it does not know in time", function()
   end)
 end)
 
-describe("a leader that has no room now", function()
+describe("a leader that has no capacity now", function()
   it("is asked again for what may have been done before, and has answered what certainly was not", function()
     for _, full in ipairs { "overloaded", "disk_full" } do
       local w <close> = cluster_with()

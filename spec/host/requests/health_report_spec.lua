@@ -1,6 +1,6 @@
 -- The health of a cluster, evaluated from its servers and problems.
 local base = require "native.base"
-local verdict = require "native.health_report"
+local evaluate = require "native.health_report"
 
 local NOTE = { code = "joint", id = "", text = "changing", disables = false, note = true }
 local SLOW = { code = "slow", id = "n1", text = "is slow", disables = false, note = false }
@@ -17,11 +17,11 @@ local function report(letters, changes)
   return said
 end
 
-local function judge(said, ...) return (base.unpack(verdict(base.pack(said), ...))) end
+local function judge(said, ...) return (base.unpack(evaluate(base.pack(said), ...))) end
 
 local function disputed(id) return { code = "disputed", id = id, text = "differs" } end
 
-describe("a verdict", function()
+describe("a health report", function()
   for text, case in pairs {
     ["healthy: 3 of 3 voters, survives the loss of 1"] = { report "gggl" },
     ["healthy: 3 of 3 voters, survives the loss of 1: changing"] = { report "ggg", NOTE },
@@ -63,6 +63,6 @@ describe("a verdict", function()
   it("ignores fields that are too long or of another type, and needs an id", function()
     assert.same(judge { id = "n1" }, judge { id = "n1", lua = ("5"):rep(16), leader = 1, leads = "yes", servers = 3 })
     assert.equal(0, judge { id = "n1", servers = { { good = true } } }.voters)
-    assert.is_nil((verdict(base.pack { leader = "n1" })))
+    assert.is_nil((evaluate(base.pack { leader = "n1" })))
   end)
 end)

@@ -215,7 +215,8 @@ describe("a follower that may answer queries", function()
 end)
 
 describe("a query that is content with the leader's lease", function()
-  it("is answered by it in the same turn, asking nobody; one that wants a majority's word waits for that", function()
+  it("is answered by it in the same turn, asking nobody; one that wants a majority's confirmation waits for that",
+    function()
     local w <close> = cluster_with { leases = 1 }
     local before = w.n1:counters()
     local q, r = w.n1:query("q", { lease = true }), w.n1:query "r"
@@ -253,7 +254,7 @@ end)
 describe("a round of queries", function()
   it("is not answered by another's answer, nor forgotten for it", function()
     local w <close> = cluster_with { leases = 1 }
-    local q = w.n1:query "q" -- wants a majority's word
+    local q = w.n1:query "q" -- wants a majority's confirmation
     w.n1:turn()
     local r = w.n1:query("r", { lease = true })
     w.n1:turn()

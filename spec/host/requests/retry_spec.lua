@@ -38,7 +38,7 @@ local function same_everywhere(w)
   end
 end
 
--- From now on what is forwarded is lost on its way, without a word. The times (ms from now) at which it was sent.
+-- From now on what is forwarded is lost on its way, silently. The times (ms from now) at which it was sent.
 local function lose_forwards(w)
   local deliver, started, sent = w.deliver, w.now, {}
   function w:deliver(packet)
@@ -246,7 +246,7 @@ describe("a command that was forwarded to a leader that was lost", function()
       local before = w.n2:counters().forwards
       local request_id = w.n2:submit("x", options)
       w.n2:turn()
-      assert.are.equal(1, #w:take_forwards("n2")) -- and gone, without a word
+      assert.are.equal(1, #w:take_forwards("n2")) -- and gone, silently
       w:advance(999)
       assert.are.equal(0, #w:take_forwards("n2"))
       assert.is_nil(w.n2:answer(request_id))
@@ -327,7 +327,7 @@ describe("a command that was forwarded to a leader that was lost", function()
     assert.are.equal(2, w.n2:counters().forwards)
   end)
 
-  it("tries on where the leader has no room for it, and only then", function()
+  it("tries on where the leader has no capacity for it, and only then", function()
     local w <close> = cluster()
     local s = open(w, "n2")
     local sent = lose_forwards(w)

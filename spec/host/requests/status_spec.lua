@@ -5,10 +5,10 @@ local world = require "host.world"
 
 local done = members.done
 
-local function order(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
+local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
 describe("status", function()
-  it("of a blank node says that it is one", function()
+  it("of an uninitialized node says that it is one", function()
     local w <close> = world.new { nodes = 2 }
     w.n1:start()
     local s = w.n1.host:status()
@@ -67,12 +67,12 @@ describe("members", function()
     w:isolate "n3"
     w.n2:submit "x"
     w:advance(250)
-    local members = w.n2.host:members()
+    local listed = w.n2.host:members()
     local function pick(m) return { m.id, m.address, m.role, m.state, m.match, m.lag } end
-    assert.are.same({ "n1", w.peers[1], "voter", "follower", 3, 0 }, pick(members[1]))
-    assert.are.same({ "n2", w.peers[2], "voter", "leader", 3, 0 }, pick(members[2]))
-    assert.are.same({ "n3", w.peers[3], "voter", "follower", 2, 1 }, pick(members[3]))
-    assert.is_true(members[1].contact_ms < members[3].contact_ms)
+    assert.are.same({ "n1", w.peers[1], "voter", "follower", 3, 0 }, pick(listed[1]))
+    assert.are.same({ "n2", w.peers[2], "voter", "leader", 3, 0 }, pick(listed[2]))
+    assert.are.same({ "n3", w.peers[3], "voter", "follower", 2, 1 }, pick(listed[3]))
+    assert.is_true(listed[1].contact_ms < listed[3].contact_ms)
     local elsewhere = w.n1.host:members()
     assert.are.equal("leader", elsewhere[2].state)
     assert.are.equal("userdata", type(elsewhere[2].match)) -- null: only the leader knows
@@ -154,9 +154,9 @@ describe("the leader's list of members", function()
 
   it("shows the operator's labels, but not those of the program", function()
     local w <close> = world.cluster()
-    order(w, "add", { id = "n4", address = "127.0.0.1:5004", incarnation = 7 })
+    admin(w, "add", { id = "n4", address = "127.0.0.1:5004", incarnation = 7 })
     assert.is_nil(w.n1.host:members()[4].labels)
-    order(w, "labels", { id = "n4", labels = { area = "west" } })
+    admin(w, "labels", { id = "n4", labels = { area = "west" } })
     assert.same({ area = "west" }, w.n1.host:members()[4].labels)
   end)
 end)

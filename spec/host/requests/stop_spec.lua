@@ -8,7 +8,7 @@ local world = require "host.world"
 local cluster = world.cluster
 local lone, restarted = world.lone, world.restarted
 
--- n1 is the only voter, n2 a learner: there is another server, and nobody to hand over to.
+-- n1 is the only voter, n2 a learner: there is another server, and nobody to transfer leadership to.
 local function with_a_learner(settings)
   local w = world.new { nodes = 2, settings = settings }
   local made = { previous = 0, outgoing = {}, servers = {} }
@@ -136,7 +136,7 @@ describe("stopping", function()
     assert.are.equal(1, w.n1.stopped)
   end)
 
-  it("of a blank node is at once; while it stores its first configuration, after that", function()
+  it("of an uninitialized node is at once; while it stores its first configuration, after that", function()
     local w <close> = world.new { nodes = 2 }
     w.n1:start()
     w.n1.host:stop()
@@ -201,7 +201,7 @@ describe("a leader that stops", function()
     assert.is_true(ms >= 1000 and ms <= 1100, ms .. " ms")
   end)
 
-  it("hands over as soon as somebody is fit, though nobody was at first", function()
+  it("transfers leadership as soon as somebody is fit, though nobody was at first", function()
     local w <close> = cluster()
     for _, id in ipairs { "n2", "n3" } do w:isolate(id) end
     w:advance(999)
@@ -213,7 +213,7 @@ describe("a leader that stops", function()
     assert.is_true(w.n2.host:is_leader() or w.n3.host:is_leader())
   end)
 
-  it("has half of its time to answer and to hand over, and the rest for its disk", function()
+  it("has half of its time to answer and to transfer leadership, and the rest for its disk", function()
     local w <close> = with_a_learner { stop_timeout_ms = 500 }
     w.n1.held = true
     local t = w.n1:submit("x", { timeout_ms = 60000 })
@@ -299,7 +299,7 @@ describe("a follower that stops", function()
     assert.equal(1, w.n2.stopped)
     w.n3.host:stop()
     w.n3:turn()
-    assert.equal(1, w.n3.stopped) -- at once: there is nothing to hand over and nobody to answer
+    assert.equal(1, w.n3.stopped) -- at once: there is nothing to transfer leadership and nobody to answer
   end)
 
   it("and gives up in the same turn has given up", function()
@@ -345,7 +345,7 @@ describe("a node that has given up", function()
     assert.equal("version", w.n1.fatal and w.n1.fatal.code)
   end)
 
-  it("has every door closed", function()
+  it("ignores every call", function()
     local w <close> = cluster()
     w.n1:submit "x"
     w.n1:turn()
@@ -530,7 +530,7 @@ describe("a node that ends while requests wait on it", function()
     local before = world.host.blobs()
     do
       local w <close> = world.new { nodes = 1 }
-      w.n1:start { peers = { "127.0.0.1:5001", "127.0.0.1:5002" } } -- blank: nobody to ask
+      w.n1:start { peers = { "127.0.0.1:5001", "127.0.0.1:5002" } } -- uninitialized: nobody to ask
       for i = 1, 40 do w.n1:submit(("x"):rep(i * 300)) end
       w.n1:turn()
       assert.equal(40, w.n1.host:status().waiting)

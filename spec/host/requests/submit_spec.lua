@@ -18,7 +18,7 @@ local function open(w, node)
 end
 
 describe("a sequence", function()
-  it("that is none is refused at the door, and costs no entry", function()
+  it("that is none is refused on arrival, and costs no entry", function()
     local w <close> = cluster_with()
     local s = open(w, "n1")
     local proposals = w.n1:counters().proposals
@@ -104,10 +104,10 @@ describe("a command under a key", function()
   end)
 end)
 
-describe("a leader that has no room for more", function()
+describe("a leader that has no capacity for more", function()
   local large = ("x"):rep(2048 - 72) -- and an entry's header
 
-  it("tells a command that is new so, and keeps one that may have been done, until there is room", function()
+  it("tells a command that is new so, and keeps one that may have been done, until there is space", function()
     local w <close> = cluster_with { uncommitted_bytes_max = 4096 }
     local s = open(w, "n2")
     local perhaps = {}
@@ -139,7 +139,7 @@ describe("a leader that has no room for more", function()
   end)
 end)
 
-describe("a leader that hands over", function()
+describe("a leader that transfers leadership", function()
   it("counts what it does not take as proposed nowhere", function()
     local w <close> = cluster_with()
     w:isolate "n3"

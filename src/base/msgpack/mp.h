@@ -128,6 +128,9 @@ bool mp_map_get(struct slice map, const char *key, struct slice *value);
 /* Like mp_map_get, but also false for a value of another type. *value is set only on success. */
 bool mp_get_u64(struct slice map, const char *key, uint64_t *value);
 bool mp_get_string(struct slice map, const char *key, struct slice *value);
+/* Copies the string under `key` as slice_to_text does. Returns false if there is none, or if it cannot be copied. */
+bool mp_get_text(struct slice map, const char *key, char *out, size_t size);
+bool mp_is_true(struct slice map, const char *key); /* Returns whether the map has `true` under `key`. */
 /* Copies a valid map, with `text` in place of the values of `keys`, a list such as "address, name". */
 void mp_write_masked(struct buffer *out, struct slice map, const char *keys, const char *text);
 

@@ -266,6 +266,18 @@ bool mp_get_string(struct slice map, const char *key, struct slice *value)
     return mp_read_string(&reader, value);
 }
 
+bool mp_get_text(struct slice map, const char *key, char *out, size_t size)
+{
+    struct slice text;
+    return mp_get_string(map, key, &text) && slice_to_text(text, out, size);
+}
+
+bool mp_is_true(struct slice map, const char *key)
+{
+    struct slice value;
+    return mp_map_get(map, key, &value) && value.data[0] == 0xc3;
+}
+
 /* ---- checking untrusted bytes ---- */
 
 /* Most values are complete and far from all limits: a value has no more elements than bytes, and no more levels than

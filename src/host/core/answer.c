@@ -1,11 +1,9 @@
 /* How a request ends or goes on waiting: answered now or at the end of the turn, parked, or routed again. */
 #include "host/core/core.h"
 
-#include "base/msgpack/mp.h"
-
 #include <stdio.h>
 
-bool read_order(const struct waiter *waiter, struct slice *action, struct slice *arguments)
+bool admin_request_read(const struct waiter *waiter, struct slice *action, struct slice *arguments)
 {
     struct mp_reader reader = mp_reader_of(waiter->body.bytes);
     uint32_t count = 0;
@@ -13,11 +11,12 @@ bool read_order(const struct waiter *waiter, struct slice *action, struct slice 
            mp_skip(&reader, arguments);
 }
 
-bool is_order(const struct waiter *waiter, const char *action, struct slice *arguments)
+bool is_admin_action(const struct waiter *waiter, const char *action, struct slice *arguments)
 {
     struct slice name, ignored;
     return waiter->kind == REQUEST_ADMIN && !waiter->remote &&
-           read_order(waiter, &name, arguments != NULL ? arguments : &ignored) && slice_equal(name, slice_text(action));
+           admin_request_read(waiter, &name, arguments != NULL ? arguments : &ignored) &&
+           slice_equal(name, slice_text(action));
 }
 
 void park(struct host *host, struct waiter *waiter, uint64_t wake_us)
@@ -68,9 +67,8 @@ void answer(struct host *host, struct waiter *waiter, enum error_code code, stru
         char text[128];
         snprintf(text, sizeof text, "the last attempt was refused (%s), but an earlier one may have been done",
                  error_name(code));
-        buffer_clear(&host->scratch);
         code = code == ERROR_DISK_FULL ? ERROR_COMMIT_UNKNOWN : ERROR_TIMEOUT;
-        reply_write_error(&host->scratch, code, text);
+        reply_write_error(scratch_clear(host), code, text);
         reply = (struct reply){code, buffer_slice(&host->scratch)};
     }
     if (waiter->remote) {
@@ -78,7 +76,7 @@ void answer(struct host *host, struct waiter *waiter, enum error_code code, stru
     } else {
         bool command = waiter->kind == REQUEST_COMMAND || waiter->kind == REQUEST_KEYED;
         if (command && reply.code == ERROR_OK)
-            histogram_observe(&host->watch.timings.proposal, host->now_us - waiter->arrived_us);
+            histogram_observe(&host->monitor.timings.proposal, host->now_us - waiter->arrived_us);
         host->ports.reply(host->ports.context, waiter->request_id, &reply);
     }
     waiter_free(&host->waiters, waiter);
@@ -87,8 +85,7 @@ void answer(struct host *host, struct waiter *waiter, enum error_code code, stru
 void answer_error(struct host *host, struct waiter *waiter, enum error_code code, const char *message)
 {
     if (code == ERROR_SCRIPT && message == NULL) message = host->app_error.text;
-    buffer_clear(&host->scratch);
-    reply_write_error(&host->scratch, code, message);
+    reply_write_error(scratch_clear(host), code, message);
     answer(host, waiter, code, buffer_slice(&host->scratch));
 }
 
@@ -104,16 +101,14 @@ void answer_unknown(struct host *host, struct waiter *waiter)
 
 void answer_number(struct host *host, struct waiter *waiter, const char *key, uint64_t number)
 {
-    buffer_clear(&host->scratch);
-    struct mp_map map = mp_map_begin(&host->scratch);
+    struct mp_map map = scratch_map(host);
     mp_put_u64(&map, key, number);
     answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }
 
 void answer_text(struct host *host, struct waiter *waiter, const char *key, const char *text)
 {
-    buffer_clear(&host->scratch);
-    struct mp_map map = mp_map_begin(&host->scratch);
+    struct mp_map map = scratch_map(host);
     mp_put_text(&map, key, text);
     answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }

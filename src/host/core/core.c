@@ -1,8 +1,6 @@
-/*
- * The base of all rooms: the time, the log, and the core. One event goes into the core and all its effects are carried
- * out (front/effects.c) before the next event. Effects live in the memory of the core until the next step, so none of
- * them is kept.
- */
+/* The clock, the log output and the Raft core. One event goes into the core, and all its effects are carried out
+ * (requests/effects.c) before the next event. Effects live in the memory of the core until the next step, so none is
+ * kept. */
 #include "host/core/core.h"
 
 #include <assert.h>
@@ -67,6 +65,41 @@ enum error_code host_fail(struct host *host, enum error_code code, const char *f
     return code;
 }
 
+struct raft_payload payload_copy(struct slice bytes)
+{
+    struct blob *blob = blob_new(bytes.data, bytes.size);
+    return (struct raft_payload){blob, slice_of(blob->data, blob->size)};
+}
+
+bool address_valid(const char *address)
+{
+    char name[ADDRESS_MAX + 1];
+    uint16_t port = 0;
+    return raft_address_split(address, name, &port) && port != 0;
+}
+
+struct buffer *scratch_clear(struct host *host)
+{
+    buffer_clear(&host->scratch);
+    return &host->scratch;
+}
+
+struct mp_map scratch_map(struct host *host)
+{
+    return mp_map_begin(scratch_clear(host));
+}
+
+void event_send(struct host *host, enum event_type type)
+{
+    if (host->ports.event != NULL) host->ports.event(host->ports.context, type, buffer_slice(&host->scratch));
+}
+
+void event_send_empty(struct host *host, enum event_type type)
+{
+    scratch_map(host);
+    event_send(host, type);
+}
+
 /* ---- the core ---- */
 
 struct raft_settings core_settings(const struct host *host)
@@ -112,6 +145,11 @@ enum error_code host_step(struct host *host, struct raft_event *event)
     return code;
 }
 
+enum error_code core_transfer(struct host *host, struct raft_id target)
+{
+    return host_step(host, &(struct raft_event){.type = RAFT_EVENT_TRANSFER, .target = target});
+}
+
 void core_persisted(struct host *host)
 {
     if (host->persist_noted == 0 || !host_runs(host)) return;
@@ -129,10 +167,9 @@ void stop_begin(struct host *host)
     host->stop.stage = STOP_ANSWERING;
     host->stop.deadline_us = host->stop.save_until_us = now_us + host->settings.stop_timeout_ms * 500;
     host->stop.last_us = now_us + host->settings.stop_timeout_ms * 1000;
-    host->members_us = 0;
     host->route_again = true; /* to refuse the parked requests */
     host_log(host, LOG_LEVEL_INFO, "stopping");
-    watch_stopping(host);
-    host->stop.hands_over = true; /* if this node leads */
-    host->stop.hand_over_until_us = now_us + host->settings.election_timeout_ms * 1000;
+    event_send_empty(host, EVENT_STOPPING);
+    host->stop.transferring = true; /* if this node leads */
+    host->stop.transfer_until_us = now_us + host->settings.election_timeout_ms * 1000;
 }

@@ -1,7 +1,5 @@
-/*
- * Pool, lists, tables and the heap of deadlines: see waiters.h. No order depends on addresses: lists are in order of
- * moving, and equal deadlines in order of arrival.
- */
+/* The lists, the tables and the heap of deadlines: see waiters.h. No order depends on addresses. Lists are in the order
+ * of moving, and equal deadlines are in the order of arrival. */
 #include "host/core/waiters.h"
 
 #include "base/memory.h"
@@ -9,13 +7,7 @@
 #include <assert.h>
 #include <string.h>
 
-#define SLAB_WAITERS    32
 #define INDEX_SLOTS_MIN 64
-
-struct waiter_slab {
-    struct waiter_slab *next;
-    struct waiter waiters[SLAB_WAITERS];
-};
 
 /* ---- lists ---- */
 
@@ -55,62 +47,62 @@ static void list_remove(struct waiter *waiter)
 
 static bool before(const struct waiter *a, const struct waiter *b)
 {
-    return a->wake_us != b->wake_us ? a->wake_us < b->wake_us : a->order < b->order;
+    return a->wake_us != b->wake_us ? a->wake_us < b->wake_us : a->arrival < b->arrival;
 }
 
-static void heap_set(struct waiters *waiters, size_t place, struct waiter *waiter)
+static void heap_set(struct waiters *waiters, size_t index, struct waiter *waiter)
 {
-    waiters->heap[place] = waiter;
-    waiter->heap_place = place;
+    waiters->heap[index] = waiter;
+    waiter->heap_index = index;
 }
 
-static void heap_up(struct waiters *waiters, size_t place)
+static void heap_up(struct waiters *waiters, size_t index)
 {
-    struct waiter *waiter = waiters->heap[place];
-    while (place > 0 && before(waiter, waiters->heap[(place - 1) / 2])) {
-        heap_set(waiters, place, waiters->heap[(place - 1) / 2]);
-        place = (place - 1) / 2;
+    struct waiter *waiter = waiters->heap[index];
+    while (index > 0 && before(waiter, waiters->heap[(index - 1) / 2])) {
+        heap_set(waiters, index, waiters->heap[(index - 1) / 2]);
+        index = (index - 1) / 2;
     }
-    heap_set(waiters, place, waiter);
+    heap_set(waiters, index, waiter);
 }
 
-static void heap_down(struct waiters *waiters, size_t place)
+static void heap_down(struct waiters *waiters, size_t index)
 {
-    struct waiter *waiter = waiters->heap[place];
+    struct waiter *waiter = waiters->heap[index];
     for (;;) {
-        size_t child = place * 2 + 1;
-        if (child >= waiters->heap_count) break;
-        if (child + 1 < waiters->heap_count && before(waiters->heap[child + 1], waiters->heap[child])) child++;
+        size_t child = index * 2 + 1;
+        if (child >= waiters->count) break;
+        if (child + 1 < waiters->count && before(waiters->heap[child + 1], waiters->heap[child])) child++;
         if (!before(waiters->heap[child], waiter)) break;
-        heap_set(waiters, place, waiters->heap[child]);
-        place = child;
+        heap_set(waiters, index, waiters->heap[child]);
+        index = child;
     }
-    heap_set(waiters, place, waiter);
+    heap_set(waiters, index, waiter);
 }
 
 void waiter_wake_at(struct waiters *waiters, struct waiter *waiter, uint64_t wake_us)
 {
     waiter->wake_us = wake_us < waiter->deadline_us ? wake_us : waiter->deadline_us;
-    heap_up(waiters, waiter->heap_place);
-    heap_down(waiters, waiter->heap_place);
+    heap_up(waiters, waiter->heap_index);
+    heap_down(waiters, waiter->heap_index);
 }
 
 static void heap_add(struct waiters *waiters, struct waiter *waiter)
 {
-    waiters->heap = memory_grow(waiters->heap, waiters->heap_count, &waiters->heap_capacity, sizeof *waiters->heap);
-    heap_set(waiters, waiters->heap_count, waiter);
-    heap_up(waiters, waiters->heap_count++);
+    waiters->heap = memory_grow(waiters->heap, waiters->count, &waiters->heap_capacity, sizeof *waiters->heap);
+    heap_set(waiters, waiters->count, waiter);
+    heap_up(waiters, waiters->count++);
 }
 
 static void heap_remove(struct waiters *waiters, struct waiter *waiter)
 {
-    size_t place = waiter->heap_place;
-    assert(waiters->heap[place] == waiter);
-    struct waiter *last = waiters->heap[--waiters->heap_count];
+    size_t index = waiter->heap_index;
+    assert(waiters->heap[index] == waiter);
+    struct waiter *last = waiters->heap[--waiters->count];
     if (last == waiter) return;
-    heap_set(waiters, place, last);
-    heap_up(waiters, place);
-    heap_down(waiters, last->heap_place);
+    heap_set(waiters, index, last);
+    heap_up(waiters, index);
+    heap_down(waiters, last->heap_index);
 }
 
 /* ---- tables: chained, keys may repeat ---- */
@@ -176,7 +168,7 @@ struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_tabl
     return waiter;
 }
 
-/* ---- the pool ---- */
+/* ---- waiters ---- */
 
 void waiters_init(struct waiters *waiters)
 {
@@ -189,50 +181,37 @@ void waiters_init(struct waiters *waiters)
 
 void waiters_deinit(struct waiters *waiters)
 {
-    while (waiters->slabs != NULL) {
-        struct waiter_slab *slab = waiters->slabs;
-        waiters->slabs = slab->next;
-        for (size_t i = 0; i < SLAB_WAITERS; i++) waiter_drop_body(&slab->waiters[i]);
-        memory_free(slab);
+    for (size_t i = 0; i < waiters->count; i++) {
+        waiter_drop_body(waiters->heap[i]);
+        memory_free(waiters->heap[i]);
     }
     for (int i = 0; i < WAITER_TABLES; i++) memory_free(waiters->tables[i].slots);
     memory_free(waiters->heap);
-    memset(waiters, 0, sizeof *waiters);
-}
-
-static void pool_grow(struct waiters *waiters)
-{
-    struct waiter_slab *slab = memory_zero(1, sizeof *slab);
-    slab->next = waiters->slabs;
-    waiters->slabs = slab;
-    for (size_t i = 0; i < SLAB_WAITERS; i++) list_append(&waiters->lists[WAITER_FREE], &slab->waiters[i]);
 }
 
 struct waiter *waiter_new(struct waiters *waiters, uint64_t deadline_us)
 {
-    if (waiters->lists[WAITER_FREE].count == 0) pool_grow(waiters);
-    struct waiter *waiter = waiters->lists[WAITER_FREE].last; /* the most likely to be in a cache */
-    list_remove(waiter);
-    *waiter = (struct waiter){.state = WAITER_ARRIVED, .order = ++waiters->order};
+    struct waiter *waiter = memory_alloc(sizeof *waiter);
+    *waiter = (struct waiter){.state = WAITER_ARRIVED, .arrival = ++waiters->arrivals};
     waiter->deadline_us = waiter->wake_us = deadline_us;
     list_append(&waiters->lists[WAITER_ARRIVED], waiter);
     heap_add(waiters, waiter);
-    waiters->count++;
+
     return waiter;
 }
 
 void waiter_free(struct waiters *waiters, struct waiter *waiter)
 {
-    assert(waiter->state != WAITER_FREE);
+
     for (int i = 0; i < WAITER_TABLES; i++) {
         if (waiter->in_table[i]) waiter_index_remove(waiters, (enum waiter_table)i, waiter);
     }
     waiter_drop_body(waiter);
     heap_remove(waiters, waiter);
-    assert(waiters->count > 0 && waiters->bytes >= waiter->size);
-    waiters->count--;
+    assert(waiters->bytes >= waiter->size);
     waiters->bytes -= waiter->size;
-    waiter_move(waiters, waiter, WAITER_FREE);
+    list_remove(waiter);
+    memory_free(waiter);
 }
 
 void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_state state)

@@ -1,6 +1,5 @@
 /*
- * Waiting requests, from clients of this node and from nodes that forwarded them. They come from a pool, so that a
- * request costs no allocation once the pool has grown.
+ * Waiting requests, from clients of this node and from nodes that forwarded them. Each is a waiter.
  *
  * A waiter is in exactly one list, which its state names, and in the heap of deadlines. One table finds it by its
  * client's request_id, another by a number (a forward request_id, or the log index of its entry) while it has one.
@@ -12,7 +11,7 @@
 #include "raft/types.h"
 
 enum waiter_state {
-    WAITER_FREE,
+
     WAITER_ARRIVED,   /* new, or to be routed again */
     WAITER_PARKED,    /* no leader or no app yet; certainly not proposed */
     WAITER_COMMAND,   /* part of this turn's proposal */
@@ -31,8 +30,6 @@ enum waiter_state {
 
 enum waiter_table { WAITERS_BY_REQUEST_ID, WAITERS_BY_NUMBER, WAITER_TABLES };
 
-struct waiter;
-
 struct waiter_list {
     struct waiter *first, *last;
     size_t count;
@@ -49,36 +46,34 @@ struct waiter {
     struct waiter_link links[WAITER_TABLES];
     enum waiter_state state;
     bool in_table[WAITER_TABLES];
-    bool remote;         /* forwarded by `peer` with its request id `request id` */
+    bool remote;         /* forwarded by `peer`, which chose request_id */
     struct raft_id peer; /* the node that sent it, or the leader that it was sent to (never both) */
     uint64_t request_id;
     uint64_t number;
-    raft_term term; /* PROPOSED: of its entry; PARKED: in which the leader refused it, 0: none */
-    uint64_t order; /* of arrival: breaks ties */
+    raft_term term;   /* PROPOSED: of its entry; PARKED: in which the leader refused it, 0: none */
+    uint64_t arrival; /* counts the arrivals, to break ties */
     uint64_t arrived_us;
     uint64_t deadline_us;
     uint64_t wake_us; /* key of the heap: the deadline, or earlier to retry */
-    size_t heap_place;
+    size_t heap_index;
     enum request_kind kind;
     enum consistency consistency;
     uint64_t session, sequence;
     struct provenance provenance;
     raft_term fence;         /* request.term */
-    raft_index least_index;  /* a backup must hold the log up to here; 0: not decided yet */
+    raft_index min_index;    /* a backup must hold the log up to here; 0: not decided yet */
     uint64_t again_until_us; /* a command may be sent again until then; 0: never */
     uint8_t attempts;        /* number of forwards */
     bool uncertain;          /* an earlier attempt without an answer may have been proposed */
-    bool live;               /* a query that waits for a result with another hash, at most until that time */
+    bool live;               /* a live query, which waits until live_until_us for another hash than live_hash */
     uint64_t live_hash, live_until_us;
-    uint64_t live_least_ms;   /* the replicated time that its result needs, if the time matters */
+    uint64_t live_min_ms;     /* the replicated time that its result needs, if the time matters */
     struct raft_payload body; /* a reference; dropped once it is in the log, unless it may be sent again */
     size_t size;              /* counted against waiting_bytes_max */
     enum error_code code;     /* ANSWERED */
     const char *message;      /* ANSWERED: a literal; null: the help text of the code */
     const char *limit;        /* ANSWERED: the setting whose limit was reached; null: none */
 };
-
-struct waiter_slab;
 
 struct waiter_index {
     struct waiter **slots;
@@ -90,38 +85,37 @@ struct waiters {
     struct waiter_list lists[WAITER_STATES]; /* by state; those in READING are in the lists of their rounds */
     struct waiter_index tables[WAITER_TABLES];
     struct waiter **heap;
-    size_t heap_count, heap_capacity;
-    struct waiter_slab *slabs;
-    uint64_t order;
-    size_t count; /* without the free ones */
+    size_t count, heap_capacity;
+
+    uint64_t arrivals;
     size_t bytes;
 };
 
 void waiters_init(struct waiters *waiters);
-void waiters_deinit(struct waiters *waiters); /* without answering */
+void waiters_deinit(struct waiters *waiters); /* Frees the waiters without answering them. */
 
-/* In state ARRIVED with this deadline; all other fields are zero. */
+/* Returns a waiter in state ARRIVED with this deadline. All its other fields are zero. */
 struct waiter *waiter_new(struct waiters *waiters, uint64_t deadline_us);
 void waiter_free(struct waiters *waiters, struct waiter *waiter);
 
-/* Moves it to the end of the state's list, or of `list` for READING and WATCHING. */
+/* These move the waiter to the end of the state's list, or of `list` for READING and WATCHING. */
 void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_state state);
 void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state, struct waiter_list *list);
 void waiter_wake_at(struct waiters *waiters, struct waiter *waiter, uint64_t wake_us);
 void waiter_drop_body(struct waiter *waiter);
-/* Is it a command in a session or under a key, done once even if it is proposed again? */
+/* Returns whether the request is in a session or under a key, and so is done once even if it is proposed again. */
 bool waiter_is_deduplicated(const struct waiter *waiter);
 
 void waiter_index_add(struct waiters *waiters, enum waiter_table table, uint64_t key, struct waiter *waiter);
 void waiter_index_remove(struct waiters *waiters, enum waiter_table table, struct waiter *waiter);
-/* The first one with this key in `state` (WAITER_STATES: any state); null: none. */
+/* Returns the first waiter with this key in `state` (WAITER_STATES: in any state), or null. */
 struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_table table, uint64_t key,
                                  enum waiter_state state);
 
-/* The waiter to wake first; null: none. */
+/* Returns the waiter to wake first, or null. */
 static inline struct waiter *waiters_first_due(const struct waiters *waiters)
 {
-    return waiters->heap_count > 0 ? waiters->heap[0] : NULL;
+    return waiters->count > 0 ? waiters->heap[0] : NULL;
 }
 
 #endif

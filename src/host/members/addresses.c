@@ -14,16 +14,14 @@
 #include <stdio.h>
 #include <string.h>
 
-#define PATIENCE_TIMEOUTS 2        /* election timeouts to say hello; then the process is gone */
-#define FORMER_US         10000000 /* how long this node looks for a copy of itself at its former address */
-#define RETURNS_MAX \
-    8                              /* how often a process may return after another one; messages from before its death \
-                                      are fewer */
-#define RIVAL_US          60000000 /* how long `health` reports a refused process with the same id */
-#define FORETOLD_TIMEOUTS 30       /* election timeouts to move to a new address; then the member stays */
+#define PATIENCE_TIMEOUTS 2        /* election timeouts without a hello until a process counts as gone */
+#define PREVIOUS_US       10000000 /* how long this node looks for a copy of itself at its previous address */
+#define ALTERNATIONS_MAX  8        /* late hellos of a dead process cause fewer alternations */
+#define DUPLICATE_US      60000000 /* how long `health` reports a refused process with the same id */
+#define MOVE_TIMEOUTS     30       /* election timeouts that a member has to move to its new address */
 
-/* Written as in the configuration, or "127.0.0.1:05001" would always differ. */
-static void write_place(const char *address, char *out)
+/* Writes the address as the configuration does, because "127.0.0.1:05001" would otherwise always differ. */
+static void normalize_address(const char *address, char *out)
 {
     char host[ADDRESS_MAX + 1];
     uint16_t port = 0;
@@ -33,59 +31,59 @@ static void write_place(const char *address, char *out)
 
 /* ---- addresses ---- */
 
-const char *member_place(const struct member *member)
+const char *member_address(const struct member *member)
 {
     return member->at[0] != 0 ? member->at : member->address;
 }
 
-/* The leader is always there: without its answers this node would know no leader. */
+/* The leader never counts as gone, because without its messages this node would know no leader. */
 static bool is_gone(const struct host *host, const struct member *member)
 {
-    return member->life == 0 && !raft_id_equal(&host->leader, &member->id);
+    return member->boot_id == 0 && !raft_id_equal(&host->leader, &member->id);
 }
 
-/* For a new member. `contact`: what was known of it before; null: nothing. */
-void place_begin(struct host *host, struct member *member, const struct contact *contact)
+/* Sets the address of a new member. `contact` is what was known of it before, or null. */
+void address_begin(struct host *host, struct member *member, const struct contact *contact)
 {
     struct roster *roster = host->roster;
     bool own = is_self(host, member->id.text);
-    if (contact != NULL) member->life = contact->life;
-    bool met = contact != NULL && !is_gone(host, member); /* else the configuration is newer than its hello */
-    member->met = met || own;
-    if (member->met) write_place(own ? host->address : contact->address, member->at);
+    if (contact != NULL) member->boot_id = contact->boot_id;
+    bool greeted = contact != NULL && !is_gone(host, member); /* else the configuration is newer than its hello */
+    member->greeted = greeted || own;
+    if (member->greeted) normalize_address(own ? host->address : contact->address, member->at);
     bool moved = member->address[0] != 0 && strcmp(member->address, member->at) != 0;
     if (!own || !moved || roster->member_count != 0) return;
     host_log(host, LOG_LEVEL_INFO,
              "this node has moved from %s to %s and tells the others. If they have moved, too, "
              "give their addresses with --peers",
              member->address, member->at);
-    memcpy(roster->former_address, member->address, sizeof roster->former_address);
-    roster->former_until_us = host->now_us + FORMER_US;
+    memcpy(roster->previous_address, member->address, sizeof roster->previous_address);
+    roster->previous_until_us = host->now_us + PREVIOUS_US;
 }
 
 /* A newer configuration has another address for the member. If an operator changed it, the member is about to move, and
  * is reached at its old address until then. But the leader may also have heard of an address that was left since, or a
  * newer configuration may have been rolled back. So if the member does not move for long, the configuration is changed
  * back. While a node starts, the configurations in its log are old. */
-void place_foretold(struct host *host, struct member *member)
+void address_changed(struct host *host, struct member *member)
 {
-    uint64_t patience = timeouts_us(host, FORETOLD_TIMEOUTS);
-    member->foretold_us = host->ready ? host->now_us + patience : 0;
+    uint64_t patience = timeouts_us(host, MOVE_TIMEOUTS);
+    member->move_until_us = host->ready ? host->now_us + patience : 0;
     if (!is_self(host, member->id.text) && is_gone(host, member)) member->at[0] = 0;
 }
 
-void places_compare(struct host *host)
+void addresses_compare(struct host *host)
 {
     struct roster *roster = host->roster;
-    roster->places_differ = false;
+    roster->addresses_differ = false;
     for (size_t i = 0; i < roster->member_count; i++) {
         const struct member *member = &roster->members[i];
-        if (strcmp(member_place(member), member->address) != 0) roster->places_differ = true;
+        if (strcmp(member_address(member), member->address) != 0) roster->addresses_differ = true;
     }
 }
 
-/* No hello has come from it, and another node is at its address now. */
-bool place_is_taken(const struct host *host, const struct member *member)
+/* Returns whether the member has sent no hello, and another member is at its address now. */
+bool address_is_taken(const struct host *host, const struct member *member)
 {
     if (member->at[0] != 0) return false;
     for (size_t i = 0; i < host->roster->member_count; i++) {
@@ -97,91 +95,92 @@ bool place_is_taken(const struct host *host, const struct member *member)
 /* ---- hellos ---- */
 
 /* Detects two processes behind one address (a name or port that leads to both): neither stays connected. */
-static void note_turns(struct member *member, uint64_t life)
+static void count_alternations(struct member *member, uint64_t boot_id)
 {
-    if (life == member->last_life) return;
-    bool returns = life == member->former_life;
-    member->returns = returns ? member->returns + 1 : 0;
-    if (!returns) member->newest_life = life;
-    member->former_life = member->last_life;
-    member->last_life = life;
+    if (boot_id == member->last_boot_id) return;
+    bool returns = boot_id == member->previous_boot_id;
+    member->alternations = returns ? member->alternations + 1 : 0;
+    if (!returns) member->newest_boot_id = boot_id;
+    member->previous_boot_id = member->last_boot_id;
+    member->last_boot_id = boot_id;
 }
 
-void place_hear(struct host *host, struct member *member, const struct hello *hello)
+void address_on_hello(struct host *host, struct member *member, const struct hello *hello)
 {
-    char place[ADDRESS_MAX + 1];
-    write_place(hello->address, place);
-    bool news = strcmp(member->at, place) != 0;
-    bool taken = place_is_taken(host, member); /* then the transport does not know this member */
-    bool moves = strcmp(member_place(member), place) != 0;
-    if (hello->boot_id == member->life) member->answered = true;
-    if (hello->boot_id != member->life) member->doubted_us = 0;
-    member->life = hello->boot_id;
-    note_turns(member, hello->boot_id);
-    member->met = true;
-    struct contact *former = contact_find(host, member->id.text);
-    if (former != NULL) { /* the present process is here, so the one before it is gone and must not be connected to */
-        former->until_us = 0;
+    char stated[ADDRESS_MAX + 1];
+    normalize_address(hello->address, stated);
+    bool news = strcmp(member->at, stated) != 0;
+    bool taken = address_is_taken(host, member); /* then the transport does not know this member */
+    bool moves = strcmp(member_address(member), stated) != 0;
+    if (hello->boot_id == member->boot_id) member->answered = true;
+    if (hello->boot_id != member->boot_id) member->probed_us = 0;
+    member->boot_id = hello->boot_id;
+    count_alternations(member, hello->boot_id);
+    member->greeted = true;
+    struct contact *previous = contact_find(host, member->id.text);
+    if (previous != NULL) { /* the previous holder of this id is gone, and must not be connected to */
+        previous->until_us = 0;
         contacts_prune(host);
-        members_tell(host);
+        members_update_peers(host);
     }
     if (!news) return;
     for (size_t i = 0; i < host->roster->member_count; i++) { /* another member at this address has left it */
         struct member *other = &host->roster->members[i];
         bool own = is_self(host, other->id.text);
-        if (!own && strcmp(other->at, place) == 0) other->at[0] = 0;
+        if (!own && strcmp(other->at, stated) == 0) other->at[0] = 0;
     }
-    memcpy(member->at, place, sizeof member->at);
-    member->foretold_us = 0;
-    places_compare(host);
+    memcpy(member->at, stated, sizeof member->at);
+    member->move_until_us = 0;
+    addresses_compare(host);
     if (moves)
         host_log(host, LOG_LEVEL_INFO, "%s is at %s now; the configuration says %s", member->id.text, member->at,
                  member->address);
-    if (moves || taken || host->roster->hints > 0) members_tell(host);
+    if (moves || taken || host->roster->hints > 0) members_update_peers(host);
 }
 
 /* If the member was about to move, it may be at its new address already. */
-void place_lost(struct host *host, struct member *member)
+void address_on_disconnect(struct host *host, struct member *member)
 {
-    member->life = 0;
-    if (member->foretold_us <= host_now(host) || !is_gone(host, member)) return;
-    member->foretold_us = 0;
+    member->boot_id = 0;
+    if (member->move_until_us <= host_now(host) || !is_gone(host, member)) return;
+    member->move_until_us = 0;
     member->at[0] = 0;
-    places_compare(host);
-    members_tell(host);
+    addresses_compare(host);
+    members_update_peers(host);
 }
 
 /* ---- two processes with the same id ---- */
 
-static void note_rival(struct host *host, struct member *member, const struct hello *hello)
+static void note_duplicate(struct host *host, struct member *member, const struct hello *hello)
 {
-    memcpy(member->rival, hello->address, sizeof member->rival);
-    member->rival_us = host_now(host);
+    memcpy(member->duplicate, hello->address, sizeof member->duplicate);
+    member->duplicate_us = host_now(host);
 }
 
 static enum error_code refuse_copy(struct host *host, struct member *member, const struct hello *hello,
                                    struct error *error)
 {
-    note_rival(host, member, hello);
+    note_duplicate(host, member, hello);
     return error_set(error, ERROR_CONFLICT, "another process calls itself %s, at %s", member->id.text, member->at);
 }
 
-enum error_code place_check(struct host *host, struct member *member, const struct hello *hello, struct error *error)
+enum error_code address_check_hello(struct host *host, struct member *member, const struct hello *hello,
+                                    struct error *error)
 {
-    char place[ADDRESS_MAX + 1];
-    write_place(hello->address, place);
-    bool another = member->life != 0 && hello->boot_id != member->life;
-    if (member->returns >= RETURNS_MAX && hello->boot_id == member->newest_life)
+    char stated[ADDRESS_MAX + 1];
+    normalize_address(hello->address, stated);
+    bool another = member->boot_id != 0 && hello->boot_id != member->boot_id;
+    if (member->alternations >= ALTERNATIONS_MAX && hello->boot_id == member->newest_boot_id)
         return refuse_copy(host, member, hello, error);
-    if (!another || strcmp(place, member->at) == 0) return ERROR_OK;
+    if (!another || strcmp(stated, member->at) == 0) return ERROR_OK;
 
     uint64_t now_us = host_now(host);
-    bool asked = member->doubted_us != 0, there = asked && member->answered;
-    if (asked && !there && now_us >= member->doubted_us + timeouts_us(host, PATIENCE_TIMEOUTS)) return ERROR_OK;
+    bool asked = member->probed_us != 0, there = asked && member->answered;
+    if (asked && !there && now_us >= member->probed_us + timeouts_us(host, PATIENCE_TIMEOUTS)) return ERROR_OK;
     if (!asked || there) {
-        member->doubted_us = now_us;
+        member->probed_us = now_us;
         member->answered = false;
-        members_tell(host); /* sends a hello on open connections, which is answered */
+        members_update_peers(host); /* sends a hello on open connections, which is answered */
     }
     if (there) return refuse_copy(host, member, hello, error);
     return error_set(error, ERROR_UNAVAILABLE, "%s was at %s a moment ago: it is asked whether it still is",
@@ -189,21 +188,21 @@ enum error_code place_check(struct host *host, struct member *member, const stru
 }
 
 /* Another process has the id of this node. With the same data it is a copy, which asks if it is alone. */
-enum error_code place_check_own(struct host *host, const struct hello *hello, struct error *error)
+enum error_code address_check_own_id(struct host *host, const struct hello *hello, struct error *error)
 {
     bool copy = hello->identity.incarnation == host->identity.incarnation;
-    if (copy && hello->boot_id == host->life)
+    if (copy && hello->boot_id == host->boot_id)
         return error_set(error, ERROR_ID_MISMATCH, "the address leads back to this node");
     if (!copy)
         return error_set(error, ERROR_ID_MISMATCH, "%s at %s and the node at %s have the same id: ids must differ",
                          hello->identity.id, hello->address, host->address);
     struct member *own = member_find(host, host->identity.id);
-    if (own != NULL) note_rival(host, own, hello);
+    if (own != NULL) note_duplicate(host, own, hello);
     return error_set(error, ERROR_CONFLICT, "another process calls itself %s, at %s", host->identity.id, host->address);
 }
 
 /* This process stops, unless it leads others or hears a leader: then the refusing node is out of date. */
-void place_refused(struct host *host, const char *text)
+void address_on_conflict(struct host *host, const char *text)
 {
     bool heard = host->heard_us != 0 && host_now(host) < host->heard_us + timeouts_us(host, PATIENCE_TIMEOUTS);
     if ((host->role == RAFT_LEADER && host->roster->member_count > 1) || heard) return;
@@ -216,20 +215,20 @@ void place_refused(struct host *host, const char *text)
 const char *host_duplicate_address(const struct host *host, const char *id)
 {
     const struct member *member = member_find(host, id);
-    bool lately = member != NULL && member->rival_us != 0 &&
-                  host->ports.now_us(host->ports.context) < member->rival_us + RIVAL_US;
-    return lately ? member->rival : NULL;
+    bool lately = member != NULL && member->duplicate_us != 0 &&
+                  host->ports.now_us(host->ports.context) < member->duplicate_us + DUPLICATE_US;
+    return lately ? member->duplicate : NULL;
 }
 
 const char *host_member_address(const struct host *host, const char *id)
 {
     const struct member *member = member_find(host, id);
-    return member != NULL ? member_place(member) : "";
+    return member != NULL ? member_address(member) : "";
 }
 
 /* ---- finding lost members ---- */
 
-static bool is_told(const struct host_peer *peers, size_t count, const char *address)
+static bool is_listed(const struct host_peer *peers, size_t count, const char *address)
 {
     for (size_t i = 0; i < count; i++) {
         if (strcmp(peers[i].address, address) == 0) return true;
@@ -237,48 +236,48 @@ static bool is_told(const struct host_peer *peers, size_t count, const char *add
     return false;
 }
 
-size_t places_hint(struct host *host, struct host_peer *peers, size_t count)
+size_t addresses_add_hints(struct host *host, struct host_peer *peers, size_t count)
 {
     struct roster *roster = host->roster;
     const struct bootstrap *bootstrap = host->bootstrap;
     size_t before = count;
     bool all_met = host->identity.cluster != 0;
-    for (size_t i = 0; i < roster->member_count; i++) all_met = all_met && roster->members[i].met;
+    for (size_t i = 0; i < roster->member_count; i++) all_met = all_met && roster->members[i].greeted;
     for (size_t i = 0; i < bootstrap->count && !all_met; i++) {
         const struct candidate *candidate = &bootstrap->candidates[i];
         const struct member *expected = member_find(host, candidate->expected.text);
-        if (expected != NULL && expected->met) continue;
-        if (strcmp(candidate->address, host->address) == 0 || is_told(peers, count, candidate->address)) continue;
+        if (expected != NULL && expected->greeted) continue;
+        if (strcmp(candidate->address, host->address) == 0 || is_listed(peers, count, candidate->address)) continue;
         memcpy(peers[count++].address, candidate->address, sizeof candidate->address);
     }
-    if (roster->former_address[0] != 0 && !is_told(peers, count, roster->former_address))
-        memcpy(peers[count++].address, roster->former_address, sizeof roster->former_address);
+    if (roster->previous_address[0] != 0 && !is_listed(peers, count, roster->previous_address))
+        memcpy(peers[count++].address, roster->previous_address, sizeof roster->previous_address);
     roster->hints = count - before;
     return count;
 }
 
 /* ---- updating the configuration ---- */
 
-static enum error_code edit_place(struct raft_configuration *wanted, const char *id, const char *address)
+static enum error_code edit_address(struct raft_configuration *wanted, const char *id, const char *address)
 {
     return raft_configuration_set_address(wanted, id, "node", address, NULL);
 }
 
-void places_turn(struct host *host)
+void addresses_turn(struct host *host)
 {
     struct roster *roster = host->roster;
-    if (roster->former_address[0] != 0 && host->now_us >= roster->former_until_us) {
-        roster->former_address[0] = 0;
-        if (host_runs(host)) members_tell(host);
+    if (roster->previous_address[0] != 0 && host->now_us >= roster->previous_until_us) {
+        roster->previous_address[0] = 0;
+        if (host_runs(host)) members_update_peers(host);
     }
-    if (!roster->places_differ || !host_is_leader(host) || host->stop.stage != STOP_NONE || !admin_may_edit(host))
+    if (!roster->addresses_differ || !host_is_leader(host) || host->stop.stage != STOP_NONE || !admin_may_edit(host))
         return;
     for (size_t i = 0; i < roster->member_count; i++) {
         const struct member *member = &roster->members[i];
-        if (host->now_us < member->foretold_us || strcmp(member_place(member), member->address) == 0) continue;
+        if (host->now_us < member->move_until_us || strcmp(member_address(member), member->address) == 0) continue;
         const struct member moved = *member; /* a copy, because the change replaces the members */
-        const char *what = member->foretold_us != 0 ? "did not move where it was to" : "has moved";
-        if (admin_edit(host, edit_place, &moved.id, moved.at) == ERROR_OK)
+        const char *what = member->move_until_us != 0 ? "did not move to its new address" : "has moved";
+        if (admin_edit(host, edit_address, &moved.id, moved.at) == ERROR_OK)
             host_log(host, LOG_LEVEL_INFO, "%s %s: in the configuration it is at %s now", moved.id.text, what,
                      moved.at);
         return;

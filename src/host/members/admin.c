@@ -1,6 +1,6 @@
 /*
  * Operators' requests about the cluster, carried out by the leader. The body is [action, arguments]; the table below
- * has the actions, README.md their arguments.
+ * has the actions, and the guide describes them.
  *
  * A change of membership edits a copy of the effective configuration and passes it to the core with the index of the
  * original. It is answered when its entry is applied, like a command. A new server starts as a learner. If it is to
@@ -8,8 +8,6 @@
  * (policy.c), if there is one, is asked before a server joins, and decides when servers that join by themselves vote.
  */
 #include "host/members/members.h"
-
-#include "base/msgpack/mp.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -19,7 +17,7 @@ struct task {
     struct host *host;
     struct waiter *waiter;
     struct slice arguments;
-    char id[ID_MAX + 1];
+    char id[ID_MAX + 1], address[ADDRESS_MAX + 1];
     struct raft_configuration *wanted; /* the copy being edited */
     bool forced;
     bool final; /* UNAVAILABLE is the final answer, not a reason to retry */
@@ -44,41 +42,16 @@ static bool argument(const struct task *task, const char *key, struct slice *val
     return item.type != MP_NIL;
 }
 
-/* A text of less than `size` bytes, without zero bytes. */
-static bool copy_text(struct slice text, char *out, size_t size)
-{
-    if (text.size >= size) return false;
-    memcpy(out, text.data, text.size);
-    out[text.size] = 0;
-    return strlen(out) == text.size;
-}
-
-static bool argument_text(const struct task *task, const char *key, char *out, size_t size)
-{
-    struct slice text;
-    return mp_get_string(task->arguments, key, &text) && copy_text(text, out, size);
-}
-
 static uint64_t argument_u64(const struct task *task, const char *key, uint64_t otherwise)
 {
     mp_get_u64(task->arguments, key, &otherwise);
     return otherwise;
 }
 
-static bool argument_true(const struct task *task, const char *key)
+static bool read_address(struct task *task)
 {
-    struct slice value = {0};
-    bool is = false;
-    mp_map_get(task->arguments, key, &value);
-    struct mp_reader reader = mp_reader_of(value);
-    return mp_read_boolean(&reader, &is) && is;
-}
 
-static bool read_address(struct task *task, char *out)
-{
-    char host[ADDRESS_MAX + 1];
-    uint16_t port = 0;
-    if (argument_text(task, "address", out, ADDRESS_MAX + 1) && raft_address_split(out, host, &port) && port != 0)
+    if (mp_get_text(task->arguments, "address", task->address, sizeof task->address) && address_valid(task->address))
         return true;
     error_set(&task->error, ERROR_BAD_REQUEST, "`address` is where other nodes reach it: host:port");
     return false;
@@ -90,14 +63,14 @@ static enum error_code take_labels(struct task *task)
     uint32_t count = 0;
     if (!argument(task, "labels", &map)) return ERROR_OK;
     struct mp_reader reader = mp_reader_of(map);
-    bool sound = mp_read_map(&reader, &count);
+    bool valid = mp_read_map(&reader, &count);
     for (uint32_t i = 0; i < count; i++) {
         char name[128], value[128];
         struct slice key;
         struct mp_item item = {.type = MP_MAP};
-        sound = mp_read_string(&reader, &key) && copy_text(key, name, sizeof name) && mp_read(&reader, &item) &&
-                (item.type == MP_NIL || (item.type == MP_STRING && copy_text(item.string, value, sizeof value)));
-        if (!sound) break;
+        valid = mp_read_string(&reader, &key) && slice_to_text(key, name, sizeof name) && mp_read(&reader, &item) &&
+                (item.type == MP_NIL || (item.type == MP_STRING && slice_to_text(item.string, value, sizeof value)));
+        if (!valid) break;
         if (strncmp(name, HOST_OWN_LABELS, strlen(HOST_OWN_LABELS)) == 0)
             return error_set(&task->error, ERROR_BAD_REQUEST,
                              "labels that begin with " HOST_OWN_LABELS " are reserved for the program");
@@ -105,29 +78,29 @@ static enum error_code take_labels(struct task *task)
         if (raft_configuration_set_label(task->wanted, task->id, name, label, &task->error) != ERROR_OK)
             return task->error.code;
     }
-    if (sound) return ERROR_OK;
+    if (valid) return ERROR_OK;
     return error_set(&task->error, ERROR_BAD_REQUEST,
                      "`labels` is a map of names to texts, each shorter than 128 bytes");
 }
 
 /* ---- changes of the configuration ---- */
 
-/* May it join, and will it vote? For servers that an operator adds, the policy decides only the former. */
+/* Asks the policy whether the server may join and, unless an operator adds it, whether it will vote. */
 static enum error_code ask_policy(struct task *task, bool by_itself, const char **wants)
 {
     bool votes = true;
-    *wants = argument_true(task, "learner") ? NULL : WANTS_VOTER;
-    if (!policy_runs(task->host) || (!by_itself && argument_true(task, "force"))) return ERROR_OK;
+    *wants = mp_is_true(task->arguments, "learner") ? NULL : WANTS_VOTER;
+    if (!policy_runs(task->host) || (!by_itself && mp_is_true(task->arguments, "force"))) return ERROR_OK;
     enum error_code code = policy_admit(task->host, find_server(task, task->id), &votes, &task->final, &task->error);
     if (by_itself && !votes) *wants = WANTS_POLICY;
     return code;
 }
 
-static enum error_code add_server(struct task *task, uint64_t incarnation, const char *address, bool by_itself)
+static enum error_code add_server(struct task *task, uint64_t incarnation, bool by_itself)
 {
     const char *wants = NULL;
     enum error_code code =
-        raft_configuration_add(task->wanted, task->id, incarnation, address, RAFT_LEARNER, &task->error);
+        raft_configuration_add(task->wanted, task->id, incarnation, task->address, RAFT_LEARNER, &task->error);
     if (code == ERROR_OK) code = take_labels(task);
     if (code == ERROR_OK) code = ask_policy(task, by_itself, &wants);
     if (code == ERROR_OK && wants != NULL)
@@ -135,36 +108,34 @@ static enum error_code add_server(struct task *task, uint64_t incarnation, const
     return code;
 }
 
-/* By an operator. The incarnation comes from the hello of the new node, so it must be running with --join. */
+/* An operator adds a server. Its incarnation comes from its hello, so it must be running with --join. */
 static enum error_code edit_add(struct task *task)
 {
-    char address[ADDRESS_MAX + 1];
-    if (!read_address(task, address)) return task->error.code;
+    if (!read_address(task)) return task->error.code;
     const struct raft_server *known = find_server(task, task->id);
     if (known != NULL) return error_set(&task->error, ERROR_CONFLICT, "%s is a member already", task->id);
     uint64_t incarnation = argument_u64(task, "incarnation", 0);
     const struct contact *contact = contact_find(task->host, task->id);
-    if (incarnation == 0 && contact != NULL && contact->guest) incarnation = contact->incarnation;
+    if (incarnation == 0 && contact != NULL && contact->joining) incarnation = contact->incarnation;
     if (incarnation == 0) {
-        contact_expect(task->host, task->id, address);
+        contact_expect(task->host, task->id, task->address);
         return ERROR_UNAVAILABLE; /* retried until the node has said hello, or the time is up */
     }
-    return add_server(task, incarnation, address, false);
+    return add_server(task, incarnation, false);
 }
 
-/* By the node itself. */
+/* A node asks to be added. */
 static enum error_code edit_join(struct task *task)
 {
-    char address[ADDRESS_MAX + 1];
     uint64_t incarnation = argument_u64(task, "incarnation", 0);
-    if (!read_address(task, address)) return task->error.code;
+    if (!read_address(task)) return task->error.code;
     if (incarnation == 0) return error_set(&task->error, ERROR_BAD_REQUEST, "it has no incarnation");
     const struct raft_server *known = find_server(task, task->id);
-    if (known == NULL) return add_server(task, incarnation, address, true);
+    if (known == NULL) return add_server(task, incarnation, true);
     if (known->incarnation != incarnation)
         return error_set(&task->error, ERROR_WIPED,
                          "the cluster knows another %s: remove it first, then let this one join", task->id);
-    return raft_configuration_set_address(task->wanted, task->id, "node", address, &task->error);
+    return raft_configuration_set_address(task->wanted, task->id, "node", task->address, &task->error);
 }
 
 static enum error_code edit_remove(struct task *task)
@@ -172,14 +143,14 @@ static enum error_code edit_remove(struct task *task)
     return raft_configuration_remove(task->wanted, task->id, &task->error);
 }
 
-/* At once if it has caught up or by force; else when it has caught up. */
+/* Promotes at once if the learner has caught up or `force` is set, and otherwise when it has caught up. */
 static enum error_code edit_promote(struct task *task)
 {
     const struct raft_server *server = find_server(task, task->id);
     if (server == NULL) return error_set(&task->error, ERROR_NOT_FOUND, "there is no server %s", task->id);
     if (server->role == RAFT_VOTER) return ERROR_OK;
-    task->forced = argument_true(task, "force");
-    if (!task->forced && !policy_peer(&task->host->status, task->id)->caught_up)
+    task->forced = mp_is_true(task->arguments, "force");
+    if (!task->forced && !peer_status(&task->host->status, task->id)->caught_up)
         return raft_configuration_set_label(task->wanted, task->id, WANTS, WANTS_VOTER, &task->error);
     raft_configuration_set_label(task->wanted, task->id, WANTS, NULL, NULL);
     return raft_configuration_set_role(task->wanted, task->id, RAFT_VOTER, &task->error);
@@ -194,9 +165,8 @@ static enum error_code edit_demote(struct task *task)
 
 static enum error_code edit_address(struct task *task)
 {
-    char address[ADDRESS_MAX + 1];
-    if (!read_address(task, address)) return task->error.code;
-    return raft_configuration_set_address(task->wanted, task->id, "node", address, &task->error);
+    if (!read_address(task)) return task->error.code;
+    return raft_configuration_set_address(task->wanted, task->id, "node", task->address, &task->error);
 }
 
 static enum error_code edit_priority(struct task *task)
@@ -221,7 +191,7 @@ static enum error_code edit_labels(struct task *task)
 static enum error_code edit_set(struct task *task)
 {
     struct slice list = {0};
-    uint32_t count = 0; /* also if it is not a list */
+    uint32_t count = 0; /* stays 0 if it is not a list */
     argument(task, "voters", &list);
     struct mp_reader reader = mp_reader_of(list);
     mp_read_array(&reader, &count);
@@ -231,7 +201,7 @@ static enum error_code edit_set(struct task *task)
     for (uint32_t i = 0; i < count; i++) {
         char text[ID_MAX + 1];
         struct slice id;
-        if (!mp_read_string(&reader, &id) || !copy_text(id, text, sizeof text))
+        if (!mp_read_string(&reader, &id) || !slice_to_text(id, text, sizeof text))
             return error_set(&task->error, ERROR_BAD_REQUEST, "`voters` is a list of ids");
         if (raft_configuration_set_role(task->wanted, text, RAFT_VOTER, NULL) != ERROR_OK)
             return error_set(&task->error, ERROR_NOT_FOUND, "there is no server %s: it joins as a learner first", text);
@@ -246,7 +216,7 @@ static enum error_code edit_set(struct task *task)
         else
             raft_configuration_remove(task->wanted, server->id.text, NULL);
     }
-    task->forced = argument_true(task, "force");
+    task->forced = mp_is_true(task->arguments, "force");
     return ERROR_OK;
 }
 
@@ -255,19 +225,18 @@ static enum error_code edit_set(struct task *task)
 static void run_transfer(struct task *task)
 {
     struct host *host = task->host;
-    struct raft_event event = {.type = RAFT_EVENT_TRANSFER};
-    event.target = raft_id_of(task->id); /* "": the best voter */
+
     if (is_self(host, task->id)) {
         answer_text(host, task->waiter, "leader", host->identity.id);
         return;
     }
-    enum error_code code = host_step(host, &event);
+    enum error_code code = core_transfer(host, raft_id_of(task->id));
     if (code == ERROR_OK) {
         waiter_move(&host->waiters, task->waiter, WAITER_TRANSFER);
     } else if (code == ERROR_NOT_FOUND) {
         answer_error(host, task->waiter, code, "only a voter can lead, and no voter has this id");
     } else {
-        answer_error(host, task->waiter, code, "nobody is fit to take over now, or a transfer is under way");
+        answer_error(host, task->waiter, code, "no voter can take over now, or a transfer is under way");
     }
 }
 
@@ -314,8 +283,8 @@ static const struct {
     {"deploy", NULL, NULL, deploy_propose, false, NULL},
 };
 
-/* Reads the id and checks the types of arguments, so that an unreadable one does not count as missing. Null: all are
- * right. */
+/* Reads the id and checks the types of arguments, so that an unreadable one does not count as missing. Returns the
+ * error text, or null. */
 static const char *wrong_argument(struct task *task, bool names_server)
 {
     static const struct {
@@ -330,7 +299,7 @@ static const char *wrong_argument(struct task *task, bool names_server)
     };
     struct slice value;
     uint64_t number;
-    bool is, named = argument_text(task, "id", task->id, sizeof task->id) && id_valid(task->id);
+    bool is, named = mp_get_text(task->arguments, "id", task->id, sizeof task->id) && id_valid(task->id);
     if (!named && (names_server || argument(task, "id", &value)))
         return "`id` must name a server: 1 to 64 letters, digits, - _ .";
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
@@ -342,7 +311,7 @@ static const char *wrong_argument(struct task *task, bool names_server)
     return NULL;
 }
 
-/* Finds misspelt arguments, which would have no effect. Null: there are none. */
+/* Finds misspelt arguments, which would have no effect. Returns the error text, or null. */
 static const char *unknown_argument(struct task *task, const char *known)
 {
     struct mp_reader reader = mp_reader_of(task->arguments);
@@ -375,9 +344,9 @@ static enum error_code check_majority(struct task *task)
         const char *id = task->wanted->servers[i].id.text;
         if (task->wanted->servers[i].role != RAFT_VOTER) continue;
         voters++;
-        heard += is_self(host, id) || policy_answers(host, policy_peer(&host->status, id));
+        heard += is_self(host, id) || policy_answers(host, peer_status(&host->status, id));
     }
-    if (!takes || voters == 0 || heard > voters / 2 || argument_true(task, "force")) return ERROR_OK;
+    if (!takes || voters == 0 || heard > voters / 2 || mp_is_true(task->arguments, "force")) return ERROR_OK;
     uint64_t since_us = task->waiter->arrived_us > host->led_us ? task->waiter->arrived_us : host->led_us;
     if (host->now_us < since_us + timeouts_us(host, 1)) return ERROR_UNAVAILABLE;
     return error_set(&task->error, ERROR_MEMBERSHIP_DENIED,
@@ -402,10 +371,10 @@ static void configure(struct task *task, raft_index expected)
         [RAFT_REFUSAL_DISK_FULL] = NULL,
         [RAFT_REFUSAL_PENDING] = "another change of membership is under way: try again when it is done",
         [RAFT_REFUSAL_TOO_EARLY] = "the leader is new: try again in a moment",
-        [RAFT_REFUSAL_TRANSFER] = "leadership is being handed over: try again when it is done",
-        [RAFT_REFUSAL_STALE] = "the configuration is not the expected one any more: look again",
+        [RAFT_REFUSAL_TRANSFER] = "a leadership transfer is in progress: try again when it is done",
+        [RAFT_REFUSAL_STALE] = "the configuration is not the expected one any more: read it again",
         [RAFT_REFUSAL_MALFORMED] = "the configuration asked for is malformed",
-        [RAFT_REFUSAL_NO_VOTERS] = "nobody would be left to vote",
+        [RAFT_REFUSAL_NO_VOTERS] = "no voter would be left",
         [RAFT_REFUSAL_NO_CHANGE] = "there is nothing to change",
         [RAFT_REFUSAL_INCARNATION] = "the cluster knows this id with other data: remove it first, then add it",
         [RAFT_REFUSAL_NOT_CAUGHT_UP] = "it has not caught up yet: it becomes a voter when it has, or by force",
@@ -440,7 +409,7 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
     if (code == ERROR_OK) {
         configure(task, expected);
     } else if (code == ERROR_UNAVAILABLE && !task->final) {
-        waiter_move(&host->waiters, task->waiter, WAITER_ADMIN); /* after the others; retried soon */
+        waiter_move(&host->waiters, task->waiter, WAITER_ADMIN); /* to the end of the queue */
         waiter_wake_at(&host->waiters, task->waiter, retry_at(host));
     } else {
         answer_error(host, task->waiter, code, task->error.text);
@@ -452,8 +421,8 @@ static void carry_out(struct host *host, struct waiter *waiter)
 {
     struct task task = {.host = host, .waiter = waiter};
     struct slice name = {0};
-    bool sound = read_order(waiter, &name, &task.arguments);
-    for (size_t i = 0; sound && i < sizeof actions / sizeof *actions; i++) {
+    bool valid = admin_request_read(waiter, &name, &task.arguments);
+    for (size_t i = 0; valid && i < sizeof actions / sizeof *actions; i++) {
         if (!slice_equal(name, slice_text(actions[i].name))) continue;
         const char *wrong = wrong_argument(&task, actions[i].names_server);
         if (wrong == NULL && actions[i].arguments != NULL) wrong = unknown_argument(&task, actions[i].arguments);
@@ -468,8 +437,8 @@ static void carry_out(struct host *host, struct waiter *waiter)
         }
         return;
     }
-    answer_error(host, waiter, sound ? ERROR_NO_SUCH_COMMAND : ERROR_BAD_REQUEST,
-                 sound ? "there is no such action" : "an action is [name, arguments]");
+    answer_error(host, waiter, valid ? ERROR_NO_SUCH_COMMAND : ERROR_BAD_REQUEST,
+                 valid ? "there is no such action" : "an action is [name, arguments]");
 }
 
 /* ---- every turn ---- */
@@ -520,14 +489,13 @@ static void promote_one(struct host *host)
     if (host->roster->learner_count == 0 || !admin_may_edit(host)) return;
     for (size_t i = 0; i < host->status.configuration->server_count; i++) {
         const struct raft_server *server = &host->status.configuration->servers[i];
-        if (!wants_vote(host, server) || !policy_peer(&host->status, server->id.text)->caught_up) continue;
+        if (!wants_vote(host, server) || !peer_status(&host->status, server->id.text)->caught_up) continue;
         host_log(host, LOG_LEVEL_INFO, "%s has caught up: it becomes a voter", server->id.text);
         admin_edit(host, edit_to_voter, &server->id, NULL);
         return;
     }
 }
 
-/* Called once per turn. */
 void admin_turn(struct host *host)
 {
     struct waiter_list *asked = &host->waiters.lists[WAITER_ADMIN];

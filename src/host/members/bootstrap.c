@@ -1,23 +1,22 @@
 /*
- * How a cluster begins. A blank node connects to every address of --peers and waits until all have said hello, blank
- * and with the same list. Then each of them stores the same sorted configuration with all incarnations at index 0. Its
- * hash is the id of the cluster.
+ * How a cluster begins. An uninitialized node connects to every address of --peers and waits until all have said hello,
+ * uninitialized and with the same list. Then each of them stores the same sorted configuration with all incarnations at
+ * index 0. Its hash is the id of the cluster.
  *
- * After a crash: the hello of a node that has stored the configuration contains it. A blank node that finds itself
- * there with its own incarnation stores the same configuration, because the others had finished before it. With another
- * incarnation it has lost its data since, and must be removed and join again. Until a node has stored a configuration,
- * the newest hello of each peer counts. Each node stores only one configuration, and messages count only within a
- * cluster id, so two clusters can never both have a majority of the same list.
+ * After a crash: the hello of a node that has stored the configuration contains it. An uninitialized node that finds
+ * itself there with its own incarnation stores the same configuration, because the others had finished before it. With
+ * another incarnation it has lost its data since, and must be removed and join again. Until a node has stored a
+ * configuration, the newest hello of each peer counts. Each node stores only one configuration, and messages count only
+ * within a cluster id, so two clusters can never both have a majority of the same list.
  *
- * A blank node with --join asks a member, which names the leader. Once the leader has added it, the node stores the
- * first configuration of the cluster, which does not contain it, and receives the log from there on. If it crashes
- * before that and asks again, the leader answers that it is a member already.
+ * An uninitialized node with --join asks a member, which names the leader. Once the leader has added it, the node
+ * stores the first configuration of the cluster, which does not contain it, and receives the log from there on. If it
+ * crashes before that and asks again, the leader answers that it is a member already.
  */
 #include "host/members/members.h"
 
 #include "base/hash.h"
 #include "base/memory.h"
-#include "base/msgpack/mp.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -26,6 +25,7 @@
 #include <string.h>
 
 #define CANDIDATES_MAX 64
+#define MIB            (UINT64_C(1) << 20)
 
 /* ---- the list of --peers or --join ---- */
 
@@ -37,14 +37,11 @@ static struct candidate *find_candidate(struct bootstrap *bootstrap, const char 
     return NULL;
 }
 
-/* "addr" or "id=addr" */
+/* Parses "address" or "id=address". */
 static enum error_code parse_peer(const char *flag, struct candidate *candidate, const char *text, struct error *error)
 {
-    char host[ADDRESS_MAX + 1];
-    uint16_t port;
     const char *address = strchr(text, '=') != NULL ? strchr(text, '=') + 1 : text;
-    if (!raft_address_split(address, host, &port) || port == 0)
-        return error_set(error, ERROR_USAGE, "%s: '%s' is not host:port", flag, address);
+    if (!address_valid(address)) return error_set(error, ERROR_USAGE, "%s: '%s' is not host:port", flag, address);
     memcpy(candidate->address, address, strlen(address)); /* at most ADDRESS_MAX, else it would not be valid */
     if (address == text) return ERROR_OK;
     char id[ID_MAX + 1] = "";
@@ -102,7 +99,7 @@ static void describe_list(const struct bootstrap *bootstrap, struct buffer *out)
     }
 }
 
-/* Only of the addresses, so that lists with and without ids are equal. */
+/* Hashes only the addresses, so that lists with and without ids are equal. */
 static uint64_t hash_of_list(const struct bootstrap *bootstrap)
 {
     struct buffer text = {0};
@@ -112,7 +109,7 @@ static uint64_t hash_of_list(const struct bootstrap *bootstrap)
     return hash != 0 ? hash : 1;
 }
 
-/* Null: there are too many. Invalidates pointers to other candidates. */
+/* Returns null if there are too many candidates. Invalidates pointers to the other candidates. */
 static struct candidate *add_candidate(struct bootstrap *bootstrap, const char *address)
 {
     if (bootstrap->count >= CANDIDATES_MAX) return NULL;
@@ -189,44 +186,45 @@ void bootstrap_timer(struct host *host)
  * address from its hello. */
 void bootstrap_ask_leader(struct host *host)
 {
-    struct buffer body = {0};
-    mp_write_array(&body, 2);
-    mp_write_text(&body, "leader");
-    mp_write_map(&body, 0);
-    struct request request = {
-        .kind = REQUEST_ADMIN, .timeout_ms = (uint32_t)host->settings.election_timeout_ms, .body = buffer_slice(&body)};
+    mp_write_array(scratch_clear(host), 2);
+    mp_write_text(&host->scratch, "leader");
+    mp_write_map(&host->scratch, 0);
+    struct request request = {.kind = REQUEST_ADMIN,
+                              .timeout_ms = (uint32_t)host->settings.election_timeout_ms,
+                              .body = buffer_slice(&host->scratch)};
     host->bootstrap->request_id = ++host->request_id;
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
-        if (!member->met || is_self(host, member->id.text)) continue;
+        if (!member->greeted || is_self(host, member->id.text)) continue;
         host->ports.forward(host->ports.context, &member->id, host->bootstrap->request_id, &request);
     }
-    buffer_deinit(&body);
 }
 
-static bool read_leader(struct slice body, char *address)
+static bool read_leader(struct slice body, char address[ADDRESS_MAX + 1])
 {
-    struct slice text = slice_text("");
-    char name[ADDRESS_MAX + 1];
-    uint16_t port = 0;
-    mp_get_string(body, "leader_address", &text);
-    if (text.size > ADDRESS_MAX) return false;
-    memcpy(address, text.data, text.size);
-    address[text.size] = 0;
-    return raft_address_split(address, name, &port) && port != 0;
+    return mp_get_text(body, "leader_address", address, ADDRESS_MAX + 1) && address_valid(address);
 }
 
-static void look_for_leader(struct host *host, struct slice body)
+static void add_leader_candidate(struct host *host, struct slice body)
 {
     char address[ADDRESS_MAX + 1];
     if (!read_leader(body, address) || find_candidate(host->bootstrap, address) != NULL) return;
-    if (add_candidate(host->bootstrap, address) != NULL) members_tell(host);
+    if (add_candidate(host->bootstrap, address) != NULL) members_update_peers(host);
 }
 
 /* ---- joining ---- */
 
-/* A member of the cluster to join. Its first configuration is stored once this node has been added. */
-static enum error_code meet(struct host *host, const struct hello *hello, struct error *error)
+/* Connections and requests are retried often, but a warning is logged only if it differs from the last one. */
+static bool is_new_warning(uint64_t *last_hash, const struct error *error)
+{
+    uint64_t before = *last_hash;
+    *last_hash = hash_bytes(error->text, strlen(error->text));
+    return *last_hash != before;
+}
+
+/* Takes the hello of a member of the cluster to join. Its first configuration is stored once this node has been
+ * added. */
+static enum error_code meet_member(struct host *host, const struct hello *hello, struct error *error)
 {
     struct bootstrap *bootstrap = host->bootstrap;
     if (bootstrap->cluster != 0 && bootstrap->cluster != hello->identity.cluster)
@@ -238,7 +236,7 @@ static enum error_code meet(struct host *host, const struct hello *hello, struct
     buffer_append_slice(&host->first_configuration, hello->configuration);
     /* It may be the leader, which connects because it was asked about this node: it will not say hello again. */
     struct candidate *candidate = find_candidate(bootstrap, hello->address);
-    if (candidate == NULL && (candidate = add_candidate(bootstrap, hello->address)) != NULL) members_tell(host);
+    if (candidate == NULL && (candidate = add_candidate(bootstrap, hello->address)) != NULL) members_update_peers(host);
     bool leads = false;
     if (candidate != NULL) {
         candidate->id = raft_id_of(hello->identity.id);
@@ -246,11 +244,11 @@ static enum error_code meet(struct host *host, const struct hello *hello, struct
         candidate->leads = false;
     }
     struct raft_id from = raft_id_of(hello->identity.id);
-    if (raft_id_none(&bootstrap->door) || leads) {
-        bootstrap->door = from;
+    if (raft_id_none(&bootstrap->target) || leads) {
+        bootstrap->target = from;
         bootstrap->request_id = 0;
         bootstrap->ask_us = host_now(host);
-    } else if (bootstrap->request_id != 0 && !bootstrap->asked_again && raft_id_equal(&bootstrap->door, &from)) {
+    } else if (bootstrap->request_id != 0 && !bootstrap->asked_again && raft_id_equal(&bootstrap->target, &from)) {
         /* The member answers on its own connection, which may exist only now. Ask again only once: a member that does
          * not know yet that this node's id was freed reconnects repeatedly and never answers. */
         uint64_t soon_us = host_now(host) + host->settings.heartbeat_ms * 1000;
@@ -264,11 +262,11 @@ static enum error_code meet(struct host *host, const struct hello *hello, struct
 static void try_another(struct bootstrap *bootstrap)
 {
     size_t at = 0;
-    while (at < bootstrap->count && !raft_id_equal(&bootstrap->candidates[at].id, &bootstrap->door)) at++;
+    while (at < bootstrap->count && !raft_id_equal(&bootstrap->candidates[at].id, &bootstrap->target)) at++;
     for (size_t i = 1; i <= bootstrap->count; i++) {
         const struct candidate *candidate = &bootstrap->candidates[(at + i) % bootstrap->count];
         if (raft_id_none(&candidate->id)) continue;
-        bootstrap->door = candidate->id;
+        bootstrap->target = candidate->id;
         return;
     }
 }
@@ -277,25 +275,24 @@ void bootstrap_turn(struct host *host)
 {
     struct bootstrap *bootstrap = host->bootstrap;
     bool due =
-        bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->door) && host->now_us >= bootstrap->ask_us;
+        bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->target) && host->now_us >= bootstrap->ask_us;
     if (!due || host->stop.stage != STOP_NONE) return;
     if (bootstrap->request_id != 0 && !bootstrap->ask_again) try_another(bootstrap);
     bootstrap->asked_again = bootstrap->ask_again;
     bootstrap->ask_again = false;
-    struct buffer body = {0};
-    mp_write_array(&body, 2);
-    mp_write_text(&body, "join");
-    struct mp_map map = mp_map_begin(&body);
+    mp_write_array(scratch_clear(host), 2);
+    mp_write_text(&host->scratch, "join");
+    struct mp_map map = mp_map_begin(&host->scratch);
     mp_put_text(&map, "address", host->address);
     mp_put_text(&map, "id", host->identity.id);
     mp_put_u64(&map, "incarnation", host->identity.incarnation);
     if (bootstrap->labels.size > 0) mp_write_raw(mp_put(&map, "labels"), buffer_slice(&bootstrap->labels));
     uint64_t patience_ms = host->settings.election_timeout_ms * 4;
-    struct request request = {.kind = REQUEST_ADMIN, .timeout_ms = (uint32_t)patience_ms, .body = buffer_slice(&body)};
+    struct request request = {
+        .kind = REQUEST_ADMIN, .timeout_ms = (uint32_t)patience_ms, .body = buffer_slice(&host->scratch)};
     bootstrap->request_id = ++host->request_id;
     bootstrap->ask_us = host->now_us + patience_ms * 1000;
-    host->ports.forward(host->ports.context, &bootstrap->door, bootstrap->request_id, &request);
-    buffer_deinit(&body);
+    host->ports.forward(host->ports.context, &bootstrap->target, bootstrap->request_id, &request);
 }
 
 uint64_t bootstrap_wakes_us(const struct host *host)
@@ -303,10 +300,10 @@ uint64_t bootstrap_wakes_us(const struct host *host)
     const struct bootstrap *bootstrap = host->bootstrap;
     if (host->wiped) return 0;
     if (bootstrap->stage == BOOTSTRAP_REFUSED) return bootstrap->retry_us;
-    return bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->door) ? bootstrap->ask_us : 0;
+    return bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->target) ? bootstrap->ask_us : 0;
 }
 
-/* Turns to the leader that the asked member named. false: it named none, or the leader has not said hello yet. */
+/* Turns to the leader that the asked member named. Returns false if it named none, or the leader has sent no hello. */
 static bool follow_leader(struct host *host, struct slice body)
 {
     struct bootstrap *bootstrap = host->bootstrap;
@@ -316,14 +313,14 @@ static bool follow_leader(struct host *host, struct slice body)
     if (candidate != NULL) {
         candidate->leads = raft_id_none(&candidate->id); /* no hello yet */
         if (candidate->leads) return false;
-        bootstrap->door = candidate->id;
+        bootstrap->target = candidate->id;
         bootstrap->ask_us = host->now_us;
         return true;
     }
     candidate = add_candidate(bootstrap, address);
     if (candidate == NULL) return false;
     candidate->leads = true;
-    members_tell(host);
+    members_update_peers(host);
     return true;
 }
 
@@ -332,18 +329,17 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
 {
     struct bootstrap *bootstrap = host->bootstrap;
     if (request_id != bootstrap->request_id || request_id == 0) return false;
-    host->members_us = 0;
     if (bootstrap->stage == BOOTSTRAP_NONE) {
-        look_for_leader(host, reply->body);
+        add_leader_candidate(host, reply->body);
         return true;
     }
-    bool ours = bootstrap->stage == BOOTSTRAP_JOINING && strcmp(from->id, bootstrap->door.text) == 0;
+    bool ours = bootstrap->stage == BOOTSTRAP_JOINING && strcmp(from->id, bootstrap->target.text) == 0;
     if (!ours) return true;
     bootstrap->request_id = 0;
     if (reply->code == ERROR_OK) {
-        uint64_t let_in;
+        uint64_t added_at;
         host_log(host, LOG_LEVEL_INFO, "%s has added this node", from->id);
-        if (mp_get_u64(reply->body, "index", &let_in)) members_named_until(host, let_in);
+        if (mp_get_u64(reply->body, "index", &added_at)) members_note_self_at(host, added_at);
         store(host);
         return true;
     }
@@ -361,17 +357,13 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
         return true;
     }
     bootstrap->ask_us = retry_at(host);
-    bool told = follow_leader(host, reply->body);
+    bool redirected = follow_leader(host, reply->body);
     bool leads = reply->code == ERROR_OVERLOADED || reply->code == ERROR_DISK_FULL;
-    if (!told && !leads) try_another(bootstrap);              /* this member may have lost contact for good */
-    bool passed_on = told && reply->code == ERROR_NOT_LEADER; /* the normal way to find the leader, not a refusal */
-    uint64_t hash = hash_bytes(error.text, strlen(error.text));
-    if (passed_on)
+    if (!redirected && !leads) try_another(bootstrap); /* this member may have lost contact for good */
+    if (redirected && reply->code == ERROR_NOT_LEADER) /* the normal way to find the leader, not a refusal */
         host_log(host, LOG_LEVEL_INFO, "the member that was asked does not lead: asking the leader");
-    else if (hash != bootstrap->refused)
+    else if (is_new_warning(&bootstrap->refused, &error))
         host_log(host, LOG_LEVEL_WARN, "%s; asking again", error.text);
-    if (passed_on) return true;
-    bootstrap->refused = hash;
     return true;
 }
 
@@ -390,7 +382,6 @@ static void store_when_complete(struct host *host)
         enum error_code code = raft_configuration_add(&first, candidate->id.text, candidate->incarnation,
                                                       candidate->address, RAFT_VOTER, NULL);
         assert(code == ERROR_OK); /* addresses and ids are valid, and ids differ */
-        (void)code;
     }
     buffer_clear(&host->first_configuration);
     raft_configuration_encode(&first, &host->first_configuration);
@@ -403,7 +394,7 @@ void bootstrap_begin(struct host *host)
     struct bootstrap *bootstrap = host->bootstrap;
     if (bootstrap->count == 0)
         error_set(&bootstrap->error, ERROR_USAGE,
-                  "the data folder is blank: --peers has to name the first members (this node "
+                  "the data folder is empty: --peers has to name the first members (this node "
                   "alone is one, too), or --join a member of the cluster it is to join");
     if (bootstrap->error.code != ERROR_OK) {
         host_fatal(host, &bootstrap->error);
@@ -411,14 +402,14 @@ void bootstrap_begin(struct host *host)
     }
     bootstrap->stage = bootstrap->joining ? BOOTSTRAP_JOINING : BOOTSTRAP_GATHERING;
     if (bootstrap->joining)
-        host_log(host, LOG_LEVEL_INFO, "blank: asks to join the cluster of --join");
+        host_log(host, LOG_LEVEL_INFO, "uninitialized: asks to join the cluster of --join");
     else if (bootstrap->count > 1)
-        host_log(host, LOG_LEVEL_INFO, "blank: waits for the %zu other nodes of --peers", bootstrap->count - 1);
-    members_tell(host);
+        host_log(host, LOG_LEVEL_INFO, "uninitialized: waits for the %zu other nodes of --peers", bootstrap->count - 1);
+    members_update_peers(host);
     if (!bootstrap->joining) store_when_complete(host);
 }
 
-/* The other node is a member already. */
+/* Takes the hello of a node that is a member already. */
 static enum error_code adopt(struct host *host, const struct hello *hello, struct error *error)
 {
     struct raft_configuration first = {0};
@@ -434,7 +425,7 @@ static enum error_code adopt(struct host *host, const struct hello *hello, struc
     bool joins = host->bootstrap->joining;
     bool same = member && found->incarnation == host->identity.incarnation;
     raft_configuration_deinit(&first);
-    if (joins && !same) return meet(host, hello, error); /* the leader knows the present members */
+    if (joins && !same) return meet_member(host, hello, error); /* the leader knows the present members */
     if (!member)
         return error_set(error, ERROR_ID_MISMATCH, "%s is not a member of the cluster of %s", id, hello->identity.id);
     if (!same) {
@@ -442,23 +433,13 @@ static enum error_code adopt(struct host *host, const struct hello *hello, struc
         return error_set(error, ERROR_ID_MISMATCH, /* WIPED would mean the other node */
                          "%s lost its data: remove it from the cluster and let it join again", id);
     }
-    bool blank = host->bootstrap->stage == BOOTSTRAP_GATHERING || host->bootstrap->stage == BOOTSTRAP_JOINING;
-    if (!blank || host->wiped) return ERROR_OK;
+    bool uninitialized = host->bootstrap->stage == BOOTSTRAP_GATHERING || host->bootstrap->stage == BOOTSTRAP_JOINING;
+    if (!uninitialized || host->wiped) return ERROR_OK;
     host_log(host, LOG_LEVEL_INFO, "takes over the first configuration from %s", hello->identity.id);
     buffer_clear(&host->first_configuration);
     buffer_append_slice(&host->first_configuration, hello->configuration);
     store(host);
     return ERROR_OK;
-}
-
-/* Connections are retried often, but the same warning is logged once. */
-static enum error_code complain(struct host *host, struct candidate *candidate, const struct error *error)
-{
-    uint64_t hash = hash_bytes(error->text, strlen(error->text));
-    uint64_t *said = candidate != NULL ? &candidate->complained : &host->bootstrap->complained;
-    if (*said != hash) host_log(host, LOG_LEVEL_WARN, "%s", error->text);
-    *said = hash;
-    return error->code;
 }
 
 static enum error_code count_peer(struct host *host, const struct hello *hello, struct error *error)
@@ -467,8 +448,7 @@ static enum error_code count_peer(struct host *host, const struct hello *hello, 
     struct candidate *candidate = find_candidate(bootstrap, hello->address);
     struct error problem = {.code = ERROR_OK};
     if (hello->peers_hash != bootstrap->peers_hash || candidate == NULL) {
-        buffer_clear(&host->scratch);
-        describe_list(bootstrap, &host->scratch);
+        describe_list(bootstrap, scratch_clear(host));
         error_set(&problem, ERROR_ID_MISMATCH,
                   "%s at %s and %s at %s were started with --peers that differ (%s has %.*s): start all with the same "
                   "list",
@@ -486,17 +466,20 @@ static enum error_code count_peer(struct host *host, const struct hello *hello, 
     }
     if (problem.code != ERROR_OK) {
         *error = problem;
-        return complain(host, candidate, &problem);
+        if (is_new_warning(candidate != NULL ? &candidate->warned : &bootstrap->warned, error))
+            host_log(host, LOG_LEVEL_WARN, "%s", error->text);
+        return error->code;
     }
     bool news = candidate->incarnation != hello->identity.incarnation;
     candidate->id = raft_id_of(hello->identity.id);
     candidate->incarnation = hello->identity.incarnation;
-    if (news) host_log(host, LOG_LEVEL_INFO, "found %s at %s, blank too", candidate->id.text, candidate->address);
+    if (news)
+        host_log(host, LOG_LEVEL_INFO, "found %s at %s, uninitialized too", candidate->id.text, candidate->address);
     store_when_complete(host);
     return ERROR_OK;
 }
 
-/* Called on a blank node after hello_check. */
+/* Takes a hello on an uninitialized node, after hello_check. */
 enum error_code bootstrap_hello(struct host *host, const struct hello *hello, struct error *error)
 {
     if (hello->identity.cluster != 0) return adopt(host, hello, error);
@@ -506,7 +489,24 @@ enum error_code bootstrap_hello(struct host *host, const struct hello *hello, st
 
 /* ---- the app ---- */
 
-/* Done by a new leader, once per term. A leader that was started without an app cannot propose one, so all nodes of a
+/* Chooses the default of state_bytes_max for a new cluster. Every node has the whole state in memory, so the smallest
+ * node decides. The state gets two fifths of the memory that is left after the replies kept for sessions and keys. A
+ * backup that is being restored may take another two fifths, and the last fifth is for everything else. */
+static void choose_state_limit(const struct host *host, struct settings *settings)
+{
+    uint64_t smallest = host->memory_bytes;
+    uint64_t kept = settings->session_bytes_max + settings->idempotency_bytes_max;
+    bool given = host->sources.of[SETTING_INDEX_state_bytes_max] != SETTING_DEFAULT;
+    for (size_t i = 0; i < host->roster->member_count; i++) {
+        uint64_t bytes = host->roster->members[i].info.memory_bytes;
+        if (bytes != 0 && (smallest == 0 || bytes < smallest)) smallest = bytes;
+    }
+    if (given || smallest == 0) return;
+    uint64_t limit = (smallest / 2 > kept ? smallest - kept : smallest / 2) / 5 * 2;
+    settings->state_bytes_max = limit > MIB ? limit / MIB * MIB : limit;
+}
+
+/* A new leader tries this once per term. A leader that was started without an app cannot propose one, so all nodes of a
  * new cluster must be started with the app. */
 void bootstrap_app(struct host *host)
 {
@@ -520,9 +520,7 @@ void bootstrap_app(struct host *host)
         .config = buffer_slice(&host->config),
         .settings = host->settings,
     };
-    struct buffer bytes = {0};
-    room_choose(host, &init.settings);
-    init_payload_encode(&init, &bytes);
-    if (propose_one(host, RAFT_INIT, buffer_slice(&bytes)) == ERROR_OK) host->bootstrap->init_term = host->term;
-    buffer_deinit(&bytes);
+    choose_state_limit(host, &init.settings);
+    init_payload_encode(&init, scratch_clear(host));
+    if (propose_one(host, RAFT_INIT, buffer_slice(&host->scratch)) == ERROR_OK) host->bootstrap->init_term = host->term;
 }

@@ -11,13 +11,13 @@
 
 /* ---- clocks that are off ---- */
 
-/* The time to compare clocks with: the replicated time, limited to the bounds of the majority. */
+/* Returns the time to compare clocks with: the replicated time, limited to the bounds of the majority. */
 static int64_t right_us(const struct host *host)
 {
     const struct clock *clock = host->clock;
-    int64_t time_us = clock_beside_us(host, clock_ms(host));
-    if (time_us < clock->least_us) return clock->least_us;
-    return time_us > clock->most_us ? clock->most_us : time_us;
+    int64_t time_us = clock_offset_us(host, clock_ms(host));
+    if (time_us < clock->min_us) return clock->min_us;
+    return time_us > clock->max_us ? clock->max_us : time_us;
 }
 
 bool host_clock_off(const struct host *host, const char *id, int64_t *off_ms)
@@ -25,7 +25,7 @@ bool host_clock_off(const struct host *host, const char *id, int64_t *off_ms)
     const struct member *member = id != NULL ? member_find(host, id) : NULL;
     if (!host_is_leader(host) || !host->clock->asked) return false;
     if (id != NULL && (member == NULL || !member->clock.heard)) return false;
-    int64_t shown_us = id != NULL ? member->clock.ahead_us : clock_beside_us(host, clock_ms(host));
+    int64_t shown_us = id != NULL ? member->clock.ahead_us : clock_offset_us(host, clock_ms(host));
     *off_ms = (shown_us - right_us(host)) / 1000;
     return true;
 }
@@ -43,7 +43,7 @@ void host_clock_text(int64_t off_ms, char *out, size_t size)
 }
 
 /* Logs a clock that is off, once, and when it is right again. */
-static void say_who_is_off(struct host *host)
+static void log_wrong_clocks(struct host *host)
 {
     for (size_t i = 0; i < host->roster->member_count; i++) {
         struct member *member = &host->roster->members[i];
@@ -68,7 +68,7 @@ static void say_who_is_off(struct host *host)
 static void read_clock(struct host *host, struct member *member, uint64_t wall_ms)
 {
     struct clock_reading *clock = &member->clock;
-    int64_t ahead_us = clock_beside_us(host, wall_ms);
+    int64_t ahead_us = clock_offset_us(host, wall_ms);
     if (!clock->heard || ahead_us > clock->next_us) clock->next_us = ahead_us;
     bool over = host->now_us >= clock->until_us;
     if (!clock->heard || over || ahead_us > clock->ahead_us) clock->ahead_us = clock->next_us;
@@ -79,7 +79,7 @@ static void read_clock(struct host *host, struct member *member, uint64_t wall_m
     clock->heard = true;
 }
 
-/* Sets the bounds from the voters' clocks. false: too few are known, and the bounds stay. */
+/* Sets the bounds from the voters' clocks. If too few are known, returns false and keeps the bounds. */
 static bool ask_majority(struct host *host)
 {
     struct roster *roster = host->roster;
@@ -90,8 +90,8 @@ static bool ask_majority(struct host *host)
         heard += roster->members[i].votes && roster->members[i].clock.heard;
     }
     if (heard <= voters / 2) return false;
-    clock->least_us = INT64_MIN;
-    clock->most_us = INT64_MAX;
+    clock->min_us = INT64_MIN;
+    clock->max_us = INT64_MAX;
     for (size_t i = 0; i < roster->member_count; i++) {
         size_t reached = 0, not_passed = 0;
         int64_t ahead_us = roster->members[i].clock.ahead_us;
@@ -101,45 +101,38 @@ static bool ask_majority(struct host *host)
             reached += other->clock.ahead_us >= ahead_us;
             not_passed += other->clock.ahead_us <= ahead_us;
         }
-        if (reached > voters / 2 && ahead_us > clock->least_us) clock->least_us = ahead_us;
-        if (not_passed > voters / 2 && ahead_us < clock->most_us) clock->most_us = ahead_us;
+        if (reached > voters / 2 && ahead_us > clock->min_us) clock->min_us = ahead_us;
+        if (not_passed > voters / 2 && ahead_us < clock->max_us) clock->max_us = ahead_us;
     }
     return true;
 }
 
-static void look(struct host *host)
+static void check_clocks(struct host *host)
 {
     struct clock *clock = host->clock;
     struct member *own = member_find(host, host->identity.id);
     bool was_set = clock->set;
-    clock->look_us = retry_at(host);
+    clock->check_us = retry_at(host);
     if (own != NULL) {
         own->clock.heard = false; /* this node's own reading is exact */
         read_clock(host, own, host->ports.wall_ms(host->ports.context));
     }
     if (ask_majority(host)) {
         clock_correct(host);
-        say_who_is_off(host);
+        log_wrong_clocks(host);
     } else if (own != NULL) {
-        clock->set = clock->set || llabs(own->clock.ahead_us - clock_beside_us(host, clock_ms(host))) <= OFF_US;
+        clock->set = clock->set || llabs(own->clock.ahead_us - clock_offset_us(host, clock_ms(host))) <= OFF_US;
     }
     if (clock->set != was_set) host->route_again = true;
 }
 
 void clocks_turn(struct host *host)
 {
-    bool due = !host->clock->asked || host->now_us >= host->clock->look_us;
-    if (host_is_leader(host) && due) look(host);
+    bool due = !host->clock->asked || host->now_us >= host->clock->check_us;
+    if (host_is_leader(host) && due) check_clocks(host);
 }
 
-void clock_begin(struct host *host)
-{
-    host->clock->set = host->clock->asked = false;
-    host->clock->far_since_us = 0;
-    for (size_t i = 0; i < host->roster->member_count; i++) host->roster->members[i].clock = (struct clock_reading){0};
-}
-
-void clock_hear(struct host *host, const struct raft_message *message)
+void clocks_on_result(struct host *host, const struct raft_message *message)
 {
     struct member *member = member_find(host, message->from.text);
     if (host->role != RAFT_LEADER || message->term != host->term || member == NULL) return;

@@ -6,8 +6,8 @@
  * never used again, so an answer from before a repair or a restart does not count. A member that lags answers when it
  * reaches the index; one that is ahead has kept the hash. A node that knows its state to be wrong gives no hash.
  *
- * The note: {answer?, answers?, chosen?, diverged, hash, index, round, trail?}. `answers` is the round that is
- * answered. `trail` comes with an answer that differs: the hashes before that index, newest first.
+ * The note: {answer?, answers?, chosen?, diverged, hash, index, round, history?}. `answers` is the round that is
+ * answered. `history` comes with an answer that differs: the hashes before that index, newest first.
  */
 #include "host/members/members.h"
 
@@ -15,44 +15,45 @@
 
 static bool is_heard(const struct host *host, const struct member *member)
 {
-    uint64_t heard_us = member->witness.heard_us;
+    uint64_t heard_us = member->comparison.heard_us;
     return heard_us != 0 && host->now_us - heard_us < SILENT_HEARTBEATS * host->settings.heartbeat_ms * 1000;
 }
 
 static bool has_hash(const struct host *host, const struct member *member)
 {
-    return member->witness.answered == host->divergence->round && member->witness.knows;
+    return member->comparison.answered == host->divergence->round && member->comparison.knows;
 }
 
 bool host_member_diverged(const struct host *host, const char *id)
 {
     const struct member *member = member_find(host, id);
-    return member != NULL && is_heard(host, member) && member->witness.diverged;
+    return member != NULL && is_heard(host, member) && member->comparison.diverged;
 }
 
-/* ---- telling ---- */
+/* ---- asking and answering ---- */
 
-static void tell(struct host *host, const struct member *member)
+static void send_note(struct host *host, const struct member *member)
 {
     const struct divergence *divergence = host->divergence;
-    const struct witness *witness = &member->witness;
+    const struct comparison *comparison = &member->comparison;
     uint64_t hash = 0;
-    bool asks = witness->round != 0 && is_heard(host, member);
-    bool knows = asks && !state_diverged(host) && hash_at(host, witness->index, &hash);
-    bool reached = !restoring(host) && host->apply->applied >= witness->index;
-    struct mp_map note = note_begin(host);
+    bool asks = comparison->round != 0 && is_heard(host, member);
+    bool knows = asks && !state_diverged(host) && hash_at(host, comparison->index, &hash);
+    bool reached = !restoring(host) && host->apply->applied >= comparison->index;
+    struct mp_map note = scratch_map(host);
     if (knows) mp_put_u64(&note, "answer", hash);
-    if (asks && reached) mp_put_u64(&note, "answers", witness->round);
+    if (asks && reached) mp_put_u64(&note, "answers", comparison->round);
     if (host->now_us < divergence->chosen_us) mp_put_text(&note, "chosen", divergence->chosen.text);
     mp_put_u64(&note, "diverged", state_diverged(host));
     mp_put_u64(&note, "hash", divergence->hash);
     mp_put_u64(&note, "index", divergence->asked);
     mp_put_u64(&note, "round", divergence->round);
-    if (knows && hash != witness->hash) {
+    if (knows && hash != comparison->hash) {
         uint32_t count = 0;
-        while (hash_at(host, witness->index - 1 - count, &hash)) count++;
-        mp_write_array(mp_put(&note, "trail"), count);
-        for (raft_index index = witness->index - 1; hash_at(host, index, &hash); index--) mp_write_u64(note.out, hash);
+        while (hash_at(host, comparison->index - 1 - count, &hash)) count++;
+        mp_write_array(mp_put(&note, "history"), count);
+        for (raft_index index = comparison->index - 1; hash_at(host, index, &hash); index--)
+            mp_write_u64(note.out, hash);
     }
     note_send(host, &member->id);
 }
@@ -63,17 +64,17 @@ static void ask(struct host *host)
     struct divergence *divergence = host->divergence;
     raft_index applied = host->apply->applied, stride = applied - applied % HASH_STRIDE;
     raft_index index = stride > divergence->asked && stride >= divergence->first ? stride : applied;
-    bool doubts = state_trusted(host) && divergence->doubted > divergence->told.agreed &&
-                  divergence->doubted != divergence->asked;
-    if (doubts && hash_at(host, divergence->doubted, &divergence->hash)) index = divergence->doubted;
-    divergence->doubted = 0;
+    bool suspects = state_trusted(host) && divergence->suspect_index > divergence->report.agreed &&
+                    divergence->suspect_index != divergence->asked;
+    if (suspects && hash_at(host, divergence->suspect_index, &divergence->hash)) index = divergence->suspect_index;
+    divergence->suspect_index = 0;
     if (!hash_at(host, index, &divergence->hash)) return;
     divergence->asked = index;
     divergence->round = ++host->request_id;
     divergence->round_us = host->now_us;
 }
 
-/* ---- judging ---- */
+/* ---- evaluating answers ---- */
 
 struct tally {
     const struct host *host;
@@ -85,7 +86,7 @@ static bool holds(void *context, const struct raft_id *id)
     const struct tally *tally = context;
     const struct member *member = member_find(tally->host, id->text);
     if (is_self(tally->host, id->text)) return tally->host->divergence->hash == tally->hash;
-    return member != NULL && has_hash(tally->host, member) && member->witness.answer == tally->hash;
+    return member != NULL && has_hash(tally->host, member) && member->comparison.answer == tally->hash;
 }
 
 static bool majority_has(const struct host *host, uint64_t hash)
@@ -93,27 +94,27 @@ static bool majority_has(const struct host *host, uint64_t hash)
     return raft_quorum_has(host->status.configuration, holds, &(struct tally){host, hash});
 }
 
-/* Has this voter said all that it can about the open question? */
-static bool has_spoken(void *context, const struct raft_id *id)
+/* Returns whether this voter has said all that it can about the open question. */
+static bool has_answered(void *context, const struct raft_id *id)
 {
     const struct host *host = context;
     const struct member *member = member_find(host, id->text);
-    return is_self(host, id->text) || (member != NULL && (has_hash(host, member) || member->witness.diverged));
+    return is_self(host, id->text) || (member != NULL && (has_hash(host, member) || member->comparison.diverged));
 }
 
 static void forget_differences(struct host *host)
 {
-    host->divergence->recalls = false;
-    for (size_t i = 0; i < host->roster->member_count; i++) host->roster->members[i].witness.differs = 0;
+    host->divergence->dispute_restored = false;
+    for (size_t i = 0; i < host->roster->member_count; i++) host->roster->members[i].comparison.differs = 0;
 }
 
-static void give_way(struct host *host, const struct member *member)
+static void accept_outvoted(struct host *host, const struct member *member)
 {
-    divergence_found(host, member->witness.differs, member->witness.exact);
+    divergence_found(host, member->comparison.differs, member->comparison.exact);
     forget_differences(host);
 }
 
-static void judge(struct host *host)
+static void evaluate(struct host *host)
 {
     struct divergence *divergence = host->divergence;
     raft_index disputed = 0;
@@ -124,22 +125,22 @@ static void judge(struct host *host)
     if (agreed) forget_differences(host);
     for (size_t i = 0; i < host->roster->member_count; i++) {
         struct member *member = &host->roster->members[i];
-        struct witness *witness = &member->witness;
-        if (witness->diverged || !raft_configuration_is_voter(host->status.configuration, &member->id)) continue;
-        if (settled && witness->differs != 0 && has_hash(host, member) && majority_has(host, witness->answer)) {
-            give_way(host, member);
+        struct comparison *comparison = &member->comparison;
+        if (comparison->diverged || !raft_configuration_is_voter(host->status.configuration, &member->id)) continue;
+        if (settled && comparison->differs != 0 && has_hash(host, member) && majority_has(host, comparison->answer)) {
+            accept_outvoted(host, member);
             return;
         }
-        if (witness->differs != 0) disputed = witness->differs;
-        if (witness->answered != divergence->round && is_heard(host, member)) waits = true;
+        if (comparison->differs != 0) disputed = comparison->differs;
+        if (comparison->answered != divergence->round && is_heard(host, member)) waits = true;
     }
     if (!agreed && waits && host->now_us - divergence->round_us < timeouts_us(host, 1)) return;
-    if (raft_quorum_has(host->status.configuration, has_spoken, host)) divergence->recalls = false;
-    if (divergence->recalls && disputed == 0) disputed = divergence->asked;
+    if (raft_quorum_has(host->status.configuration, has_answered, host)) divergence->dispute_restored = false;
+    if (divergence->dispute_restored && disputed == 0) disputed = divergence->asked;
     divergence->round = 0;
-    if (agreed) divergence->told.agreed = divergence->asked;
+    if (agreed) divergence->report.agreed = divergence->asked;
     if (disputed != 0)
-        divergence->told.index = disputed;
+        divergence->report.index = disputed;
     else if (divergence->asked > divergence->undisputed)
         divergence->undisputed = divergence->asked;
     divergence_set_consistency(host, disputed != 0 ? HOST_DISPUTED : HOST_CONSISTENT);
@@ -149,10 +150,12 @@ static void judge(struct host *host)
 
 static void follow_choice(struct host *host, struct slice id)
 {
-    if (slice_equal(id, slice_text(host->identity.id))) forget_differences(host); /* also with nodes that are down */
-    for (size_t i = 0; i < host->roster->member_count && host->divergence->told.consistency == HOST_DISPUTED; i++) {
+    /* including differences with nodes that are down */
+    if (slice_equal(id, slice_text(host->identity.id))) forget_differences(host);
+    for (size_t i = 0; i < host->roster->member_count && host->divergence->report.consistency == HOST_DISPUTED; i++) {
         const struct member *member = &host->roster->members[i];
-        if (slice_equal(id, slice_text(member->id.text)) && member->witness.differs != 0) give_way(host, member);
+        if (slice_equal(id, slice_text(member->id.text)) && member->comparison.differs != 0)
+            accept_outvoted(host, member);
     }
 }
 
@@ -162,11 +165,11 @@ void compare_choose(struct host *host, struct waiter *waiter, const char *id)
     const struct member *member = member_find(host, id);
     if (member == NULL || !member->votes) {
         answer_error(host, waiter, ERROR_NOT_FOUND, "there is no such voter: `moonclave member list` lists them");
-    } else if (divergence->told.consistency != HOST_DISPUTED) {
+    } else if (divergence->report.consistency != HOST_DISPUTED) {
         answer_error(host, waiter, ERROR_CONFLICT, "there is nothing to choose: the leader's state is not disputed");
     } else if (host->now_us < divergence->chosen_us && !raft_id_equal(&divergence->chosen, &member->id)) {
         answer_error(host, waiter, ERROR_CONFLICT, "another node has just been chosen: see `moonclave health`");
-    } else if (!is_self(host, id) && (!is_heard(host, member) || member->witness.diverged)) {
+    } else if (!is_self(host, id) && (!is_heard(host, member) || member->comparison.diverged)) {
         answer_error(host, waiter, ERROR_CONFLICT, "that node is silent, or its state is wrong: choose another one");
     } else {
         host_log(host, LOG_LEVEL_WARN, "an operator has chosen the state of %s", id);
@@ -177,103 +180,104 @@ void compare_choose(struct host *host, struct waiter *waiter, const char *id)
     }
 }
 
-/* ---- hearing ---- */
+/* ---- receiving notes ---- */
 
-/* Goes back from the index of the question to the entry at which the two states parted. */
-static void trace_back(const struct host *host, struct witness *witness, struct slice note)
+/* Goes back from the index of the question to the entry at which the two states diverged. */
+static void trace_back(const struct host *host, struct comparison *comparison, struct slice note)
 {
-    struct slice trail = {0};
+    struct slice history = {0};
     uint64_t ours, theirs;
     uint32_t count;
-    witness->differs = host->divergence->asked;
-    witness->exact = false;
-    if (!mp_map_get(note, "trail", &trail)) return;
-    struct mp_reader reader = mp_reader_of(trail);
+    comparison->differs = host->divergence->asked;
+    comparison->exact = false;
+    if (!mp_map_get(note, "history", &history)) return;
+    struct mp_reader reader = mp_reader_of(history);
     if (!mp_read_array(&reader, &count)) return;
-    while (!witness->exact && mp_read_u64(&reader, &theirs) && hash_at(host, witness->differs - 1, &ours)) {
-        witness->exact = ours == theirs;
-        if (!witness->exact) witness->differs--;
+    while (!comparison->exact && mp_read_u64(&reader, &theirs) && hash_at(host, comparison->differs - 1, &ours)) {
+        comparison->exact = ours == theirs;
+        if (!comparison->exact) comparison->differs--;
     }
 }
 
-static void hear(struct host *host, struct member *member, struct slice note)
+static void on_question(struct host *host, struct member *member, struct slice note)
 {
     struct divergence *divergence = host->divergence;
-    struct witness *witness = &member->witness;
+    struct comparison *comparison = &member->comparison;
     struct slice chosen;
-    uint64_t hash, before = witness->round;
-    witness->heard_us = host->now_us;
-    witness->round = note_number(note, "round");
-    witness->index = note_number(note, "index");
-    witness->hash = note_number(note, "hash");
-    witness->diverged = note_number(note, "diverged") != 0;
-    if (witness->diverged) witness->differs = witness->answered = 0;
+    uint64_t hash, before = comparison->round;
+    comparison->heard_us = host->now_us;
+    comparison->round = note_number(note, "round");
+    comparison->index = note_number(note, "index");
+    comparison->hash = note_number(note, "hash");
+    comparison->diverged = note_number(note, "diverged") != 0;
+    if (comparison->diverged) comparison->differs = comparison->answered = 0;
     if (divergence->round != 0 && note_number(note, "answers") == divergence->round) {
-        witness->answered = divergence->round;
-        witness->knows = mp_get_u64(note, "answer", &witness->answer);
-        if (witness->knows && witness->answer != divergence->hash)
-            trace_back(host, witness, note);
-        else if (witness->knows)
-            witness->differs = 0;
-        if (witness->differs != 0) judge(host);
+        comparison->answered = divergence->round;
+        comparison->knows = mp_get_u64(note, "answer", &comparison->answer);
+        if (comparison->knows && comparison->answer != divergence->hash)
+            trace_back(host, comparison, note);
+        else if (comparison->knows)
+            comparison->differs = 0;
+        if (comparison->differs != 0) evaluate(host);
     }
     if (mp_get_string(note, "chosen", &chosen)) follow_choice(host, chosen);
-    bool fresh = witness->round != 0 && witness->round != before && !state_diverged(host);
-    if (!fresh || !hash_at(host, witness->index, &hash) || hash == witness->hash) return;
-    divergence->doubted = witness->index;
-    tell(host, member); /* a difference does not wait for the heartbeat */
+    bool fresh = comparison->round != 0 && comparison->round != before && !state_diverged(host);
+    if (!fresh || !hash_at(host, comparison->index, &hash) || hash == comparison->hash) return;
+    divergence->suspect_index = comparison->index;
+    send_note(host, member); /* a difference does not wait for the heartbeat */
 }
 
-void compare_hear(struct host *host, const struct identity *from, struct slice note)
+void compare_on_note(struct host *host, const struct identity *from, struct slice note)
 {
     struct member *member = member_find(host, from->id);
     struct slice value;
-    if (!host_runs(host) || is_self(host, from->id) || !member_speaks(host, from)) return;
+    if (!host_runs(host) || is_self(host, from->id) || !member_is_accepted(host, from)) return;
     const struct raft_id id = raft_id_of(from->id);
     if (mp_map_get(note, "meta", &value))
-        repair_hear(host, &id, note);
-    else if (member != NULL && mp_map_get(note, "least", &value))
-        repair_lend(host, &id, note);
+        repair_on_note(host, &id, note);
+    else if (member != NULL && mp_map_get(note, "min_index", &value))
+        repair_serve(host, &id, note);
     else if (member != NULL && comparing(host))
-        hear(host, member, note);
+        on_question(host, member, note);
 }
 
 /* ---- a turn ---- */
 
 /* A node with a wrong state may win an election, because no other may have its log. It then passes the log on. */
-static void hand_over(struct host *host)
+static void transfer_leadership(struct host *host)
 {
-    struct raft_event event = {.type = RAFT_EVENT_TRANSFER};
+    struct raft_id target = raft_id_of("");
     uint64_t fit = 0;
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
-        if (!member->votes || !is_heard(host, member) || member->witness.diverged) continue;
-        if (random_next(&host->random) % ++fit == 0) event.target = member->id;
+        if (!member->votes || !is_heard(host, member) || member->comparison.diverged) continue;
+        if (random_next(&host->random) % ++fit == 0) target = member->id;
     }
-    host_step(host, &event);
+    core_transfer(host, target);
 }
 
-static void beat(struct host *host)
+static void on_heartbeat(struct host *host)
 {
     struct divergence *divergence = host->divergence;
     const struct member *self = member_find(host, host->identity.id);
-    if (divergence->round != 0 && comparing(host)) judge(host);
+    if (divergence->round != 0 && comparing(host)) evaluate(host);
     if (divergence->round == 0 && comparing(host) && !state_diverged(host)) ask(host);
     if (!comparing(host) && !state_diverged(host)) divergence_set_consistency(host, HOST_CONSISTENT);
     for (size_t i = 0; self != NULL && comparing(host) && i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
-        if (member != self) tell(host, member);
+        if (member != self) send_note(host, member);
     }
-    if (state_diverged(host) && host->role == RAFT_LEADER) hand_over(host);
-    divergence->beat_us = retry_at(host);
+    if (state_diverged(host) && host->role == RAFT_LEADER) transfer_leadership(host);
+    divergence->heartbeat_us = retry_at(host);
 }
 
 bool compare_turn(struct host *host)
 {
     struct divergence *divergence = host->divergence;
-    if (!host_runs(host)) return false;
-    if (host->now_us >= divergence->beat_us) beat(host);
+    bool due = host->now_us >= divergence->heartbeat_us || divergence->auditing || state_diverged(host);
+    if (!due || !host_runs(host)) return false;
+    if (host->now_us >= divergence->heartbeat_us) on_heartbeat(host);
     bool more = host_runs(host) && (state_diverged(host) ? repair_turn(host) : audit_turn(host));
-    divergence->wake_us = comparing(host) || !state_trusted(host) ? divergence->beat_us : 0;
+    divergence->wake_us = comparing(host) || !state_trusted(host) ? divergence->heartbeat_us : 0;
     return more;
 }

@@ -6,7 +6,6 @@
 #include "host/members/members.h"
 
 #include "base/types/access.h"
-#include "base/msgpack/mp.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -33,7 +32,7 @@ static enum error_code add_pair(struct settings_change *change, struct slice nam
     return settings_change_add(change, key, text, 0, error);
 }
 
-/* {name: a number, or a text as on the command line} */
+/* Reads {name: value}, where a value is a number, or a text as on the command line. */
 static enum error_code read_change(struct slice arguments, struct settings_change *change, struct error *error)
 {
     struct mp_reader reader = mp_reader_of(arguments);
@@ -51,7 +50,8 @@ static enum error_code read_change(struct slice arguments, struct settings_chang
 }
 
 /* All settings of a request must have the same scope, because it is done completely or not at all. */
-static enum error_code whose(const struct settings_change *change, enum setting_scope *scope, struct error *error)
+static enum error_code common_scope(const struct settings_change *change, enum setting_scope *scope,
+                                    struct error *error)
 {
     unsigned count;
     const struct setting_row *rows = settings_rows(&count), *first = NULL;
@@ -88,11 +88,11 @@ static enum error_code check_own(const struct host *host, const struct settings_
     return settings_check_change(&host->settings, &after, false, error);
 }
 
-/* What is to change, and whose settings they are. */
-static enum error_code understand(const struct host *host, struct slice arguments, struct settings_change *change,
-                                  enum setting_scope *scope, struct error *error)
+/* Reads and checks a change, and finds the scope of its settings. */
+static enum error_code parse_change(const struct host *host, struct slice arguments, struct settings_change *change,
+                                    enum setting_scope *scope, struct error *error)
 {
-    if (read_change(arguments, change, error) != ERROR_OK || whose(change, scope, error) != ERROR_OK)
+    if (read_change(arguments, change, error) != ERROR_OK || common_scope(change, scope, error) != ERROR_OK)
         return error->code;
     return check_own(host, change, error);
 }
@@ -108,8 +108,8 @@ bool settings_ask(struct host *host, struct waiter *waiter)
     struct settings_change change;
     struct error error;
     enum setting_scope scope = SETTING_NODE;
-    if (!is_order(waiter, "config", &arguments)) return false;
-    if (understand(host, arguments, &change, &scope, &error) != ERROR_OK) {
+    if (!is_admin_action(waiter, "config", &arguments)) return false;
+    if (parse_change(host, arguments, &change, &scope, &error) != ERROR_OK) {
         refuse(host, waiter, &error);
         return true;
     }
@@ -122,14 +122,12 @@ bool settings_ask(struct host *host, struct waiter *waiter)
 void revoke_propose(struct host *host, struct waiter *waiter, struct slice arguments)
 {
     struct settings_change change = {0};
-    struct buffer payload = {0};
     if (!mp_get_string(arguments, "name", &change.revoked) || !access_name_valid(change.revoked)) {
         answer_error(host, waiter, ERROR_BAD_REQUEST, "`name` is that of the tokens: letters, digits, - and _");
         return;
     }
-    settings_payload_encode(&change, &payload);
-    propose_for(host, waiter, RAFT_SETTINGS, buffer_slice(&payload));
-    buffer_deinit(&payload);
+    settings_payload_encode(&change, scratch_clear(host));
+    propose_for(host, waiter, RAFT_SETTINGS, buffer_slice(&host->scratch));
 }
 
 /* The node that was asked has checked the request, but it may have other settings or run another program. */
@@ -138,8 +136,7 @@ void settings_propose(struct host *host, struct waiter *waiter, struct slice arg
     struct settings_change change;
     struct error error;
     enum setting_scope scope = SETTING_NODE;
-    struct buffer payload = {0};
-    enum error_code code = understand(host, arguments, &change, &scope, &error);
+    enum error_code code = parse_change(host, arguments, &change, &scope, &error);
     if (code == ERROR_OK && scope == SETTING_NODE)
         code = error_set(&error, ERROR_BAD_REQUEST, "these are settings of a node: ask that node itself");
     if (code == ERROR_OK && !host->system->initialised)
@@ -148,7 +145,6 @@ void settings_propose(struct host *host, struct waiter *waiter, struct slice arg
         refuse(host, waiter, &error);
         return;
     }
-    settings_payload_encode(&change, &payload);
-    propose_for(host, waiter, RAFT_SETTINGS, buffer_slice(&payload));
-    buffer_deinit(&payload);
+    settings_payload_encode(&change, scratch_clear(host));
+    propose_for(host, waiter, RAFT_SETTINGS, buffer_slice(&host->scratch));
 }

@@ -1,7 +1,7 @@
 /*
  * Contacts are nodes outside the effective configuration that this node communicates with:
  *
- * - A blank node that asks to join (a guest) is answered over a connection that this node opens.
+ * - An uninitialized node that asks to join is answered over a connection that this node opens.
  * - A node that has just joined knows only the first members of its cluster, and learns the present ones from their
  *   hellos.
  * - A new server may connect before the entry that adds it has arrived here, even under the id of a removed server.
@@ -15,6 +15,10 @@
 
 #include <string.h>
 
+#define JOINING_MAX  16                 /* contacts that ask to join */
+#define CONTACTS_MAX 512                /* all others: a new member may not know any member of a large cluster yet */
+#define CONTACT_US   UINT64_C(60000000) /* a contact is forgotten after this time of silence */
+
 struct contact *contact_find(struct host *host, const char *id)
 {
     for (size_t i = 0; i < host->roster->contact_count; i++) {
@@ -23,44 +27,45 @@ struct contact *contact_find(struct host *host, const char *id)
     return NULL;
 }
 
-/* When the limit is reached, the contact that has been silent longest is replaced. Guests are counted separately, so
+/* At the limit, replaces the contact that has been silent longest. Nodes that ask to join are counted separately, so
  * that strangers cannot displace members that a new node does not know yet. */
-static struct contact *room_for(struct host *host, const char *id, bool guest)
+static struct contact *add_contact(struct host *host, const char *id, bool joining)
 {
     struct roster *roster = host->roster;
     struct contact *silent = NULL;
     size_t alike = 0;
     for (size_t i = 0; i < roster->contact_count; i++) {
         struct contact *contact = &roster->contacts[i];
-        if (contact->guest != guest) continue;
+        if (contact->joining != joining) continue;
         alike++;
         if (silent == NULL || contact->until_us < silent->until_us) silent = contact;
     }
-    if (alike < (guest ? GUESTS_MAX : CONTACTS_MAX)) {
+    if (alike < (joining ? JOINING_MAX : CONTACTS_MAX)) {
         roster->contacts =
             memory_grow(roster->contacts, roster->contact_count, &roster->contact_capacity, sizeof *roster->contacts);
         silent = &roster->contacts[roster->contact_count++];
     }
-    *silent = (struct contact){.id = raft_id_of(id), .guest = guest};
+    *silent = (struct contact){.id = raft_id_of(id), .joining = joining};
     return silent;
 }
 
-/* Notes the accepted hello of a node that is not a known member. A blank node notes them, too: they will not say hello
- * again once it has stored the first configuration, which may have other nodes under their ids. */
+/* Notes the accepted hello of a node that is not a known member. An uninitialized node notes them, too: they will not
+ * say hello again once it has stored the first configuration, which may have other nodes under their ids. */
 void contact_note(struct host *host, const struct hello *hello)
 {
     struct contact *contact = contact_find(host, hello->identity.id);
     bool same = contact != NULL && contact->incarnation == hello->identity.incarnation &&
                 strcmp(contact->address, hello->address) == 0;
-    if (contact == NULL) contact = room_for(host, hello->identity.id, hello->joining);
+    if (contact == NULL) contact = add_contact(host, hello->identity.id, hello->joining);
     if (!same) contact->proof_term = 0;
     contact->incarnation = hello->identity.incarnation;
-    contact->life = hello->boot_id;
-    contact->guest = hello->joining;
+    contact->boot_id = hello->boot_id;
+    contact->joining = hello->joining;
     contact->left = false;
     contact->until_us = host_now(host) + CONTACT_US;
     memcpy(contact->address, hello->address, sizeof contact->address);
-    if (!same && host->identity.cluster != 0) members_tell(host); /* a blank node connects to candidates anyway */
+    if (!same && host->identity.cluster != 0)
+        members_update_peers(host); /* an uninitialized node connects to candidates anyway */
 }
 
 /* A node that was added, and restarted before it stored anything, cannot say which leader added it. A leader that
@@ -99,15 +104,15 @@ void contact_expect(struct host *host, const char *id, const char *address)
  * its successor (contacts_prune), and stays. */
 void contact_keep(struct host *host, const struct member *left)
 {
-    if (member_place(left)[0] == 0 || is_self(host, left->id.text)) return;
+    if (member_address(left)[0] == 0 || is_self(host, left->id.text)) return;
     if (contact_find(host, left->id.text) != NULL) return;
-    struct contact *contact = room_for(host, left->id.text, left->guest);
+    struct contact *contact = add_contact(host, left->id.text, left->joining);
     contact->incarnation = left->incarnation;
-    contact->life = left->life;
-    contact->guest = left->guest;
+    contact->boot_id = left->boot_id;
+    contact->joining = left->joining;
     contact->left = true;
     contact->until_us = host->now_us + CONTACT_US / 10;
-    memcpy(contact->address, member_place(left), sizeof contact->address);
+    memcpy(contact->address, member_address(left), sizeof contact->address);
 }
 
 void contact_heard(struct host *host, const char *id)
@@ -118,7 +123,7 @@ void contact_heard(struct host *host, const char *id)
 }
 
 /* Removes contacts that have become members or have been silent for long. A contact that was only expected, or that had
- * left, counts as the member of its id. true: some were removed. */
+ * left, counts as the member of its id. Returns true if any were removed. */
 bool contacts_prune(struct host *host)
 {
     struct roster *roster = host->roster;
@@ -139,7 +144,7 @@ bool contact_may_ask(struct host *host, const struct identity *from, const struc
 {
     const struct contact *contact = contact_find(host, from->id);
     const struct member *member = member_find(host, from->id);
-    bool known = (contact != NULL && contact->guest && contact->incarnation == from->incarnation) ||
+    bool known = (contact != NULL && contact->joining && contact->incarnation == from->incarnation) ||
                  (member != NULL && member->incarnation == from->incarnation);
     return known && from->cluster == 0 && request->kind == REQUEST_ADMIN;
 }

@@ -34,7 +34,7 @@ void loss_warn_dropped(struct host *host, const struct raft_durable *durable)
                  dropped->index, dropped->term);
 }
 
-void loss_tell(struct host *host, struct hello *hello)
+void loss_fill_hello(struct host *host, struct hello *hello)
 {
     raft_status(host->raft, &host->status);
     const struct raft_status *status = &host->status;
@@ -46,10 +46,10 @@ void loss_tell(struct host *host, struct hello *hello)
 }
 
 /* Entries before the beginning of the log cannot be compared. */
-static void compare(struct host *host, struct member *member)
+void loss_check(struct host *host, struct member *member)
 {
     raft_index index = member->committed;
-    if (host->role != RAFT_LEADER || index == 0 || member->lost != 0 || member->said_in > host->term) return;
+    if (host->role != RAFT_LEADER || index == 0 || member->lost != 0 || member->hello_term > host->term) return;
     raft_term term = raft_log_term(host->raft, index);
     raft_status(host->raft, &host->status);
     if (index <= host->status.last_index && (term == 0 || term == member->committed_term)) return;
@@ -60,15 +60,15 @@ static void compare(struct host *host, struct member *member)
         ". Were data folders replaced by older copies? `moonclave repair doctor` on the data folder of %s says how to "
         "bring them back",
         member->id.text, index, member->id.text);
-    members_tell(host); /* sends a new hello, because that server must know */
+    members_update_peers(host); /* sends a new hello, because that server must know */
 }
 
-void loss_heard(struct host *host, struct member *member, const struct hello *hello)
+void loss_on_hello(struct host *host, struct member *member, const struct hello *hello)
 {
     member->committed = hello->committed;
     member->committed_term = hello->committed_term;
-    member->said_in = hello->term;
-    compare(host, member);
+    member->hello_term = hello->term;
+    loss_check(host, member);
     if (hello->leads_until == 0 || hello->term < host->term) return;
     raft_status(host->raft, &host->status);
     if (hello->leads_until >= host->status.stored_commit_index) return;
@@ -76,11 +76,6 @@ void loss_heard(struct host *host, struct member *member, const struct hello *he
               "%s, the leader of term %" PRIu64 ", has lost committed entries: its log ends at %" PRIu64
               ", and entries up to %" PRIu64 " are committed here. This node keeps what it has",
               member->id.text, hello->term, hello->leads_until, host->status.stored_commit_index);
-}
-
-void loss_look(struct host *host)
-{
-    for (size_t i = 0; i < host->roster->member_count; i++) compare(host, &host->roster->members[i]);
 }
 
 raft_index host_lost(const struct host *host, const char **by)

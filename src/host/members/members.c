@@ -12,7 +12,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define REINTRODUCE_TIMEOUTS 8 /* election timeouts without a leader until a new hello */
+#define SILENT_TIMEOUTS      2 /* election timeouts until a silent member counts as lost */
+#define HELLO_AGAIN_TIMEOUTS 8 /* election timeouts without a leader until a new hello */
 
 struct member *member_find(const struct host *host, const char *id)
 {
@@ -22,18 +23,29 @@ struct member *member_find(const struct host *host, const char *id)
     return NULL;
 }
 
+/* The first members sent their hellos while they were candidates, and do not repeat them. */
+static struct peer_info candidate_info(const struct host *host, const struct member *member)
+{
+    for (size_t i = 0; i < host->bootstrap->count; i++) {
+        const struct candidate *candidate = &host->bootstrap->candidates[i];
+        if (raft_id_equal(&candidate->id, &member->id) && candidate->incarnation == member->incarnation)
+            return candidate->info;
+    }
+    return (struct peer_info){0};
+}
+
 /* What the node said before it became a member still counts. */
 static void begin_member(struct host *host, struct member *member)
 {
     const struct contact *contact = contact_find(host, member->id.text);
     if (contact != NULL && contact->incarnation != member->incarnation) contact = NULL;
     member->since_us = host->now_us;
-    member->said = contact != NULL ? contact->said : room_said(host, member);
-    member->guest = contact != NULL && contact->guest;
-    place_begin(host, member, contact);
+    member->info = contact != NULL ? contact->info : candidate_info(host, member);
+    member->joining = contact != NULL && contact->joining;
+    address_begin(host, member, contact);
 }
 
-/* Called often without a change; the transport is told only about changes. */
+/* The core often reports an unchanged configuration, but the transport is updated only after a change. */
 void members_set(struct host *host, const struct raft_configuration *configuration)
 {
     struct roster *roster = host->roster;
@@ -53,8 +65,8 @@ void members_set(struct host *host, const struct raft_configuration *configurati
         learners += server->role == RAFT_LEARNER;
         if (!raft_server_address(server, "node", member->address)) member->address[0] = 0;
         if (!known) begin_member(host, member);
-        if (known && strcmp(member->address, before->address) != 0) place_foretold(host, member);
-        if (before == NULL || strcmp(member_place(before), member_place(member)) != 0) same = false;
+        if (known && strcmp(member->address, before->address) != 0) address_changed(host, member);
+        if (before == NULL || strcmp(member_address(before), member_address(member)) != 0) same = false;
     }
     for (size_t i = 0; i < roster->member_count; i++) {
         const struct member *left = &roster->members[i];
@@ -64,48 +76,44 @@ void members_set(struct host *host, const struct raft_configuration *configurati
     roster->members = members;
     roster->member_count = count;
     roster->learner_count = learners;
-    places_compare(host);
-    if (contacts_prune(host) || !same) members_tell(host);
+    addresses_compare(host);
+    if (contacts_prune(host) || !same) members_update_peers(host);
+    const struct member *self = member_find(host, host->identity.id);
+    roster->is_member = self != NULL && self->incarnation == host->identity.incarnation;
+    if (roster->is_member) members_note_self_at(host, host->configuration_index);
 }
 
-void members_tell(struct host *host)
+void members_update_peers(struct host *host)
 {
     struct roster *roster = host->roster;
-    size_t most = roster->member_count + roster->contact_count + host->bootstrap->count + 1;
-    struct host_peer *peers = memory_zero(most, sizeof *peers);
+    size_t max = roster->member_count + roster->contact_count + host->bootstrap->count + 1;
+    struct host_peer *peers = memory_zero(max, sizeof *peers);
     size_t count = 0;
     for (size_t i = 0; i < roster->member_count; i++) {
         const struct member *member = &roster->members[i];
-        const char *place = member_place(member);
-        if (is_self(host, member->id.text) || place[0] == 0) continue;
-        if (place_is_taken(host, member)) continue;                /* it will connect */
-        if (contact_find(host, member->id.text) != NULL) continue; /* its successor */
+        const char *address = member_address(member);
+        if (is_self(host, member->id.text) || address[0] == 0) continue;
+        if (address_is_taken(host, member)) continue;              /* the member will connect to this node */
+        if (contact_find(host, member->id.text) != NULL) continue; /* a new node has its id */
         peers[count].id = member->id;
-        snprintf(peers[count].address, sizeof peers[count].address, "%s", place);
+        snprintf(peers[count].address, sizeof peers[count].address, "%s", address);
         count++;
     }
-    bool blank = host->identity.cluster == 0; /* then all addresses come from places_hint */
-    for (size_t i = 0; i < roster->contact_count && !blank; i++, count++) {
+    bool uninitialized = host->identity.cluster == 0; /* then all addresses come from addresses_add_hints */
+    for (size_t i = 0; i < roster->contact_count && !uninitialized; i++, count++) {
         peers[count].id = roster->contacts[i].id;
         memcpy(peers[count].address, roster->contacts[i].address, sizeof peers[count].address);
     }
-    count = places_hint(host, peers, count);
+    count = addresses_add_hints(host, peers, count);
     host->ports.peers(host->ports.context, peers, count);
     memory_free(peers);
 }
 
 /* ---- this node ---- */
 
-/* Called after the effective configuration was set. */
-void members_look_for_self(struct host *host)
-{
-    const struct member *self = member_find(host, host->identity.id);
-    host->roster->named = self != NULL && self->incarnation == host->identity.incarnation;
-    if (host->roster->named) members_named_until(host, host->configuration_index);
-}
-
-/* Never decreases: a node that was added again knows its new configuration before it reads it in the log. */
-void members_named_until(struct host *host, raft_index index)
+/* member_until never decreases: a node that was added again knows its new configuration before it reads it in the
+ * log. */
+void members_note_self_at(struct host *host, raft_index index)
 {
     if (index + 1 > host->roster->member_until) host->roster->member_until = index + 1;
 }
@@ -122,7 +130,7 @@ void members_remember(struct host *host, const struct raft_durable *durable)
         struct slice bytes = entry != NULL ? entry->payload.bytes : durable->snapshot.configuration;
         if (raft_configuration_decode(bytes, &configuration, NULL) != ERROR_OK) continue;
         const struct raft_server *found = raft_configuration_find(&configuration, &own);
-        if (found != NULL && found->incarnation == host->identity.incarnation) members_named_until(host, index);
+        if (found != NULL && found->incarnation == host->identity.incarnation) members_note_self_at(host, index);
         raft_configuration_deinit(&configuration);
     }
 }
@@ -130,31 +138,31 @@ void members_remember(struct host *host, const struct raft_durable *durable)
 /* Stops this node if it was a member and a later configuration without it is committed and applied. An earlier
  * configuration proves nothing: the entry that added this node may not be committed yet. A node that was added again
  * and restarts while it reads old entries cannot tell, so it says hello, and the others know. */
-void members_leave(struct host *host)
+static void check_own_removal(struct host *host)
 {
     struct roster *roster = host->roster;
     bool gone = host_runs(host) && roster->member_until > 0 && host->configuration_index >= roster->member_until &&
                 host->apply->applied >= host->configuration_index;
     if (gone && !roster->resumed) host_removed(host, "the configuration");
-    if (gone && !roster->asks_place) members_tell(host);
-    roster->asks_place = gone;
+    if (gone && !roster->asked_if_member) members_update_peers(host);
+    roster->asked_if_member = gone;
 }
 
 /* A node that hears no leader for long may have been removed while it was cut off. Nobody tells it over an old
  * connection, and a learner does not even start elections; but a hello is answered. */
-void members_reintroduce(struct host *host)
+static void repeat_hello(struct host *host)
 {
     struct roster *roster = host->roster;
-    uint64_t patience_us = timeouts_us(host, REINTRODUCE_TIMEOUTS);
+    uint64_t patience_us = timeouts_us(host, HELLO_AGAIN_TIMEOUTS);
     if (!host_runs(host) || host->role == RAFT_LEADER || host->stop.stage != STOP_NONE) {
-        roster->introduce_us = 0;
-    } else if (roster->introduce_us == 0) {
-        roster->introduce_us = host->now_us + patience_us;
-    } else if (host->now_us >= roster->introduce_us) {
+        roster->hello_again_us = 0;
+    } else if (roster->hello_again_us == 0) {
+        roster->hello_again_us = host->now_us + patience_us;
+    } else if (host->now_us >= roster->hello_again_us) {
         bool heard = host->heard_us + patience_us > host->now_us;
-        roster->introduce_us = (heard ? host->heard_us : host->now_us) + patience_us;
+        roster->hello_again_us = (heard ? host->heard_us : host->now_us) + patience_us;
         if (heard) return;
-        members_tell(host);
+        members_update_peers(host);
         bootstrap_ask_leader(host);
     }
 }
@@ -172,11 +180,11 @@ void host_removed(struct host *host, const char *by)
 
 /*
  * A node may have replaced a server of the configuration here under the same id. The core accepts requests and appends
- * from any node, so these are accepted. Its answers would count as those of the former server, so they are not.
+ * from any node, so these are accepted. Its answers would count as those of the previous server, so they are not.
  */
-bool member_says(struct host *host, const struct identity *from, enum raft_message_type type)
+bool member_may_send(struct host *host, const struct identity *from, enum raft_message_type type)
 {
-    if (member_speaks(host, from)) return true;
+    if (member_is_accepted(host, from)) return true;
     const struct contact *contact = contact_find(host, from->id);
     bool answers = type == RAFT_VOTE || type == RAFT_APPEND_RESULT;
     return from->cluster == host->identity.cluster && !answers && contact != NULL &&
@@ -184,7 +192,7 @@ bool member_says(struct host *host, const struct identity *from, enum raft_messa
 }
 
 /* A server that is not in the configuration here yet may send messages, too: the core knows which ones count. */
-bool member_speaks(struct host *host, const struct identity *from)
+bool member_is_accepted(struct host *host, const struct identity *from)
 {
     if (host->identity.cluster == 0 || from->cluster != host->identity.cluster) return false;
     const struct member *member = member_find(host, from->id);
@@ -199,7 +207,7 @@ uint64_t host_cluster_of(struct slice first_configuration)
 
 /* ---- hellos ---- */
 
-/* The length of "5.4" in "5.4.6". */
+/* Returns the length of "5.4" in "5.4.6". */
 static size_t minor_length(const char *release)
 {
     const char *dot = strchr(release, '.');
@@ -226,7 +234,7 @@ static enum error_code check_program(struct host *host, const struct hello *hell
     return ERROR_OK;
 }
 
-/* The cluster that this one was recovered from; 0: none, or unreadable. */
+/* Returns the cluster that this one was recovered from, or 0 if there is none or it cannot be read. */
 static uint64_t recovered_from(struct slice first_configuration)
 {
     struct raft_configuration first = {0};
@@ -256,15 +264,16 @@ static enum error_code refuse_cluster(const struct host *host, const struct hell
                          it->cluster, host->identity.id, host->identity.cluster);
     const char *old = its_end ? it->id : host->identity.id, *new = its_end ? host->identity.id : it->id;
     return error_set(error, ERROR_ID_MISMATCH,
-                     "the cluster was recovered without %s, which still belongs to the one that was (%016" PRIx64
+                     "the cluster was recovered without %s, which still belongs to the old cluster (%016" PRIx64
                      "; %s is of %016" PRIx64 "): nothing that it says counts. Stop it, move its data folder away and "
                      "let it join again",
                      old, its_end ? it->cluster : host->identity.cluster, new,
                      its_end ? host->identity.cluster : it->cluster);
 }
 
-/* Was the node added again under the id of a former server? Then it finds itself in a configuration that is not known
- * to be committed here. It may even be the leader, from which alone this node can learn that. */
+/* Returns whether the node was added again under the id of a removed server. Then it finds itself in a configuration
+ * that is not known to be committed here. It may even be the leader, the only source from which this node can learn
+ * that. */
 static bool succeeds(struct host *host, const struct hello *hello)
 {
     if (hello->identity.cluster != host->identity.cluster) return false;
@@ -290,7 +299,7 @@ static enum error_code check_removed(struct host *host, const struct hello *hell
                      hello->identity.id);
 }
 
-/* This node is a member: is the other node one, or may it become one? */
+/* On a member, checks that the other node is a member or may become one. */
 static enum error_code check_member(struct host *host, const struct hello *hello, struct error *error)
 {
     const struct identity *it = &hello->identity;
@@ -306,20 +315,39 @@ static enum error_code check_member(struct host *host, const struct hello *hello
         return error_set(error, ERROR_ID_MISMATCH, "%s is not a member of the cluster of %s", it->id,
                          host->identity.id);
     if (member == NULL) return check_removed(host, hello, error);
-    return member->incarnation == it->incarnation ? place_check(host, member, hello, error) : ERROR_OK;
+    return member->incarnation == it->incarnation ? address_check_hello(host, member, hello, error) : ERROR_OK;
 }
 
 enum error_code hello_check(struct host *host, const struct hello *hello, struct error *error)
 {
     const struct identity *it = &hello->identity;
-    char name[ADDRESS_MAX + 1];
-    uint16_t port = 0;
-    if (!id_valid(it->id) || it->incarnation == 0 || !raft_address_split(hello->address, name, &port) || port == 0)
+
+    if (!id_valid(it->id) || it->incarnation == 0 || !address_valid(hello->address))
         return error_set(error, ERROR_BAD_REQUEST, "its hello is malformed");
-    if (is_self(host, it->id)) return place_check_own(host, hello, error);
+    if (is_self(host, it->id)) return address_check_own_id(host, hello, error);
     enum error_code code = check_program(host, hello, error);
     if (code != ERROR_OK || host->identity.cluster == 0) return code;
     return check_member(host, hello, error);
+}
+
+void members_store_info(struct host *host, const struct hello *hello)
+{
+    const char *id = hello->identity.id;
+    const struct peer_info info = {.memory_bytes = hello->memory_bytes, .platform = hello->platform};
+    struct member *member = member_find(host, id);
+    struct contact *contact = contact_find(host, id);
+    if (member != NULL && member->incarnation == hello->identity.incarnation) member->info = info;
+    if (contact != NULL && contact->incarnation == hello->identity.incarnation) contact->info = info;
+    for (size_t i = 0; i < host->bootstrap->count; i++) {
+        struct candidate *candidate = &host->bootstrap->candidates[i];
+        if (strcmp(candidate->id.text, id) == 0) candidate->info = info;
+    }
+}
+
+const struct platform *host_platform(struct host *host, const char *id)
+{
+    const struct member *member = member_find(host, id);
+    return member != NULL && member->info.platform.lua[0] != 0 ? &member->info.platform : NULL;
 }
 
 void host_lost_its_data(struct host *host, const char *by)
@@ -330,4 +358,65 @@ void host_lost_its_data(struct host *host, const char *by)
              "this node, %s, lost its data: %s knows it with another incarnation. It takes no part in the cluster and "
              "does not vote. Remove %s from the cluster and let it join again with an empty data folder",
              host->identity.id, by, host->identity.id);
+}
+
+/* ---- silent members ---- */
+
+static void report_silence(struct host *host, enum event_type type, const struct member *member, uint64_t silent_us)
+{
+    bool lost = type == EVENT_PEER_SILENT;
+    host_log(host, lost ? LOG_LEVEL_WARN : LOG_LEVEL_INFO, "%s %s after %" PRIu64 " ms of silence",
+             lost ? "has lost" : "hears again from", member->id.text, silent_us / 1000);
+    struct mp_map data = scratch_map(host);
+    mp_put_text(&data, "id", member->id.text);
+    mp_put_u64(&data, "silent_ms", silent_us / 1000);
+    event_send(host, type);
+}
+
+/* A leader checks four times per election timeout which members have fallen silent, and which answer again. */
+static void check_silence(struct host *host)
+{
+    if (!host_is_leader(host) || host->now_us < host->roster->silence_check_us) return;
+    host->roster->silence_check_us = host->now_us + timeouts_us(host, 1) / 4;
+    raft_status(host->raft, &host->status);
+    for (size_t i = 0; i < host->status.peer_count; i++) {
+        const struct raft_peer_status *peer = &host->status.peers[i];
+        struct member *member = member_find(host, peer->id.text);
+        if (member == NULL) continue; /* it was removed */
+        if (member->contact_us == 0) member->contact_us = host->now_us;
+        if (peer->contact_us > member->contact_us) {
+            if (member->silent) report_silence(host, EVENT_PEER_HEARD, member, peer->contact_us - member->contact_us);
+            member->contact_us = peer->contact_us;
+            member->silent = false;
+        } else if (!member->silent && host->now_us - member->contact_us >= timeouts_us(host, SILENT_TIMEOUTS)) {
+            member->silent = true;
+            report_silence(host, EVENT_PEER_SILENT, member, host->now_us - member->contact_us);
+        }
+    }
+}
+
+/* ---- a turn ---- */
+
+void members_begin_leading(struct host *host)
+{
+    struct roster *roster = host->roster;
+    roster->resumed = false; /* a leader's log has every committed configuration */
+    roster->silence_check_us = 0;
+    host->clock->set = host->clock->asked = false;
+    host->clock->far_since_us = 0;
+    for (size_t i = 0; i < roster->member_count; i++) {
+        struct member *member = &roster->members[i];
+        member->clock = (struct clock_reading){0};
+        member->contact_us = 0;
+        member->silent = false;
+        loss_check(host, member);
+    }
+}
+
+void members_turn(struct host *host)
+{
+    check_own_removal(host);
+    repeat_hello(host);
+    addresses_turn(host);
+    check_silence(host);
 }

@@ -2,21 +2,27 @@
  * The membership policy is a script outside the host that sees a view of the cluster and answers with actions. A leader
  * asks it about all servers every policy_interval_ms, and about each server that wants to join.
  *
- * The answer is not trusted, because the view may be out of date. Every action is checked (policy_action.c) against the
+ * The answer is not trusted, because the view may be out of date. Every action is checked against the
  * present configuration and peers. The first safe action is done, as an ordinary change of membership or transfer of
  * leadership; the rest is left to the next view. Refused actions are logged once with the reason. A policy that fails,
  * or whose answer is malformed, changes nothing.
+ *
+ * An action that takes a vote away is safe if policy_voters_min voters remain, a majority of them has answered within
+ * an election timeout, and the server does not lead. If an answer would take votes from more than a minority, none of
+ * these actions is done. A new voter must have joined by the policy and have caught up, and with it a majority must
+ * answer.
  */
 #include "host/members/members.h"
 
 #include "base/hash.h"
-#include "base/msgpack/mp.h"
 
+#include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
-#define PATIENCE_TIMEOUTS 4 /* election timeouts until a missing answer is asked for again */
-#define SETTLE_TIMEOUTS   4 /* election timeouts that a leader leads before the policy may replace it */
+#define PATIENCE_TIMEOUTS 4  /* election timeouts until a missing answer is asked for again */
+#define SETTLE_TIMEOUTS   4  /* election timeouts that a leader leads before the policy may replace it */
+#define MOVED_TIMEOUTS    16 /* election timeouts between two transfers by the policy */
 #define ACTIONS_MAX       1024
 
 bool policy_runs(const struct host *host)
@@ -27,14 +33,14 @@ bool policy_runs(const struct host *host)
 /* ---- asking about all servers ---- */
 
 /* A new leader does not know how long servers have been silent or healthy, so it starts counting. */
-static void begin_reign(struct host *host)
+static void begin_leading(struct host *host)
 {
     struct policy *policy = host->policy;
     policy->leads = true;
     policy->review_us = host->now_us + host->settings.policy_interval_ms * 1000;
     policy->transfer_us = host->now_us + timeouts_us(host, SETTLE_TIMEOUTS);
     policy->request_id = 0;
-    memset(policy->cases, 0, sizeof policy->cases);
+    memset(policy->admissions, 0, sizeof policy->admissions);
     for (size_t i = 0; i < host->roster->member_count; i++) host->roster->members[i].healthy_us = 0;
 }
 
@@ -42,7 +48,7 @@ static void note_health(struct host *host)
 {
     for (size_t i = 0; i < host->roster->member_count; i++) {
         struct member *member = &host->roster->members[i];
-        const struct raft_peer_status *peer = policy_peer(&host->status, member->id.text);
+        const struct raft_peer_status *peer = peer_status(&host->status, member->id.text);
         bool own = is_self(host, member->id.text);
         bool well = own || (policy_heard(host, member->id.text) && peer->caught_up);
         if (!well)
@@ -60,11 +66,9 @@ static bool can_ask(const struct host *host)
 
 static void ask(struct host *host, uint64_t request_id, const struct raft_server *candidate)
 {
-    struct buffer view = {0};
-    policy_write_view(host, candidate, &view);
+    policy_write_view(host, candidate, scratch_clear(host));
     host->counters.policy_asked++;
-    host->ports.policy(host->ports.context, request_id, buffer_slice(&view));
-    buffer_deinit(&view);
+    host->ports.policy(host->ports.context, request_id, buffer_slice(&host->scratch));
 }
 
 void policy_turn(struct host *host)
@@ -72,17 +76,17 @@ void policy_turn(struct host *host)
     struct policy *policy = host->policy;
     if (!policy_runs(host) || host->role != RAFT_LEADER || host->stop.stage != STOP_NONE) {
         policy->leads = false;
-        policy->problem.code = ERROR_OK; /* the problem of another leader from now on */
+        policy->problem.code = ERROR_OK; /* only a leader reports a problem */
         return;
     }
-    if (!policy->leads) begin_reign(host);
+    if (!policy->leads) begin_leading(host);
     if (host->now_us < policy->review_us) return;
     policy->review_us = host->now_us + host->settings.policy_interval_ms * 1000;
     bool free = admin_may_edit(host);
     note_health(host);
     bool waits = policy->request_id != 0 && host->now_us < policy->asked_us + timeouts_us(host, PATIENCE_TIMEOUTS);
     if (waits || !free || !can_ask(host)) return;
-    policy->request_id = ++policy->tickets;
+    policy->request_id = ++policy->last_request_id;
     policy->asked_us = host->now_us;
     ask(host, policy->request_id, NULL);
 }
@@ -108,21 +112,21 @@ static uint64_t hash_of(const struct raft_server *server)
     return hash;
 }
 
-/* Asks the policy unless it was asked before. Null: not possible now. */
-static struct policy_case *case_of(struct host *host, const struct raft_server *server)
+/* Returns the server's admission, and asks the policy if there is none yet. Returns null if it cannot ask now. */
+static struct admission *admission_of(struct host *host, const struct raft_server *server)
 {
     struct policy *policy = host->policy;
     uint64_t hash = hash_of(server);
-    struct policy_case *free = NULL;
-    for (size_t i = 0; i < POLICY_CASES; i++) {
-        struct policy_case *one = &policy->cases[i];
+    struct admission *free = NULL;
+    for (size_t i = 0; i < ADMISSIONS_MAX; i++) {
+        struct admission *one = &policy->admissions[i];
         /* Removes questions without an answer, and answers that nobody has used. */
         if (host->now_us >= one->asked_us + timeouts_us(host, PATIENCE_TIMEOUTS)) one->request_id = 0;
         if (one->request_id != 0 && one->hash == hash) return one;
         if (one->request_id == 0 && free == NULL) free = one;
     }
     if (free == NULL || !can_ask(host)) return NULL;
-    *free = (struct policy_case){.hash = hash, .request_id = ++policy->tickets, .asked_us = host->now_us};
+    *free = (struct admission){.hash = hash, .request_id = ++policy->last_request_id, .asked_us = host->now_us};
     ask(host, free->request_id, server);
     return free;
 }
@@ -130,25 +134,233 @@ static struct policy_case *case_of(struct host *host, const struct raft_server *
 enum error_code policy_admit(struct host *host, const struct raft_server *server, bool *votes, bool *failed,
                              struct error *error)
 {
-    struct policy_case *one = host->policy->leads ? case_of(host, server) : NULL;
-    if (one == NULL || one->verdict == POLICY_ASKED)
+    struct admission *one = host->policy->leads ? admission_of(host, server) : NULL;
+    if (one == NULL || one->decision == POLICY_ASKED)
         return error_set(error, ERROR_UNAVAILABLE, "the membership policy has not answered yet");
     one->request_id = 0; /* the answer is used once */
-    *votes = one->verdict == POLICY_VOTER;
-    *failed = one->verdict == POLICY_FAILED;
+    *votes = one->decision == POLICY_VOTER;
+    *failed = one->decision == POLICY_FAILED;
     if (*failed)
-        return error_set(error, ERROR_UNAVAILABLE, "the membership policy has failed, so nobody is let in: %.400s",
+        return error_set(error, ERROR_UNAVAILABLE, "the membership policy has failed, so no server can join: %.400s",
                          one->error.text);
-    if (one->verdict == POLICY_REFUSED)
+    if (one->decision == POLICY_REFUSED)
         return error_set(error, ERROR_MEMBERSHIP_DENIED, "the membership policy refuses %s: %.400s", server->id.text,
                          one->error.text);
     return ERROR_OK;
 }
 
+/* ---- actions ---- */
+
+static bool policy_read_action(struct mp_reader *reader, struct slice *verb, struct slice *text)
+{
+    uint32_t two = 0;
+    return mp_read_array(reader, &two) && two == 2 && mp_read_string(reader, verb) && mp_read_string(reader, text);
+}
+
+/* Logs a text unless it was logged lately, because a policy repeats itself with every view. */
+static void log_once(struct host *host, enum log_level level, const char *what, const char *text)
+{
+    struct policy *policy = host->policy;
+    uint64_t hash = hash_bytes(text, strlen(text));
+    for (size_t i = 0; i < POLICY_LOGGED; i++) {
+        if (policy->logged[i] == hash) return;
+    }
+    policy->logged[policy->logged_at++ % POLICY_LOGGED] = hash;
+    host_log(host, level, "%s: %s", what, text);
+}
+
+/* An action being checked. Texts are borrowed from the answer. */
+struct action {
+    struct host *host;
+    const struct raft_server *server; /* in host->status; null: unknown id */
+    struct raft_id id;                /* the id of that server */
+    char why[ERROR_TEXT_MAX];         /* the reason against it; "": it is safe */
+    bool postponed;                   /* not possible now; not worth a message */
+};
+
+#define UNSAFE(action, ...) snprintf((action)->why, sizeof(action)->why, __VA_ARGS__)
+
+/* Checks that the cluster can do without this voter. */
+static void check_vote_loss(struct action *action)
+{
+    const struct host *host = action->host;
+    size_t heard, left = policy_voters(host, action->server, &heard);
+    uint64_t min = host->settings.policy_voters_min;
+    if (is_self(host, action->id.text)) {
+        UNSAFE(action, "it leads: transfer leadership first");
+    } else if (left < min) {
+        UNSAFE(action, "%zu voters would be left, and policy_voters_min is %" PRIu64, left, min);
+    } else if (heard < left / 2 + 1) {
+        UNSAFE(action, "of the %zu voters that would be left %zu are heard: no majority", left, heard);
+    }
+}
+
+static void check_evict(struct action *action)
+{
+    if (action->server->role == RAFT_VOTER) check_vote_loss(action);
+}
+
+static void check_demote(struct action *action)
+{
+    if (action->server->role == RAFT_VOTER)
+        check_vote_loss(action);
+    else
+        UNSAFE(action, "it is not a voter");
+}
+
+static void check_promote(struct action *action)
+{
+    const struct host *host = action->host;
+    const struct raft_peer_status *peer = peer_status(&host->status, action->id.text);
+    const char *wants = server_wants(action->server);
+    size_t heard, voters = policy_voters(host, NULL, &heard);
+    if (action->server->role == RAFT_VOTER) {
+        UNSAFE(action, "it is a voter");
+    } else if (strcmp(wants, WANTS_VOTER) == 0) {
+        action->postponed = true; /* in progress */
+    } else if (strcmp(wants, WANTS_POLICY) != 0) {
+        UNSAFE(action, "an operator wants it to be a learner");
+    } else if (!peer->caught_up) {
+        UNSAFE(action, "it has not caught up");
+    } else if (heard + 1 < (voters + 1) / 2 + 1) {
+        UNSAFE(action, "of the %zu voters that there would be %zu are heard: no majority", voters + 1, heard + 1);
+    }
+}
+
+static void check_leader(struct action *action)
+{
+    const struct host *host = action->host;
+    const struct raft_peer_status *peer = peer_status(&host->status, action->id.text);
+    if (is_self(host, action->id.text)) {
+        action->postponed = true; /* it leads already */
+    } else if (action->server->role != RAFT_VOTER) {
+        UNSAFE(action, "only a voter can lead");
+    } else if (!peer->caught_up || !policy_heard(host, action->id.text)) {
+        UNSAFE(action, "it does not keep up, or is not heard");
+    } else if (host->now_us < host->policy->transfer_us) {
+        action->postponed = true;
+    }
+}
+
+static enum error_code edit_demote(struct raft_configuration *wanted, const char *id, const char *value)
+{
+    (void)value;
+    raft_configuration_set_label(wanted, id, WANTS, WANTS_POLICY, NULL);
+    return raft_configuration_set_role(wanted, id, RAFT_LEARNER, NULL);
+}
+
+static enum error_code edit_evict(struct raft_configuration *wanted, const char *id, const char *value)
+{
+    (void)value;
+    return raft_configuration_remove(wanted, id, NULL);
+}
+
+/* A transfer is not repeated soon, even if it fails: two policies that disagree would move leadership back and
+ * forth. */
+static enum error_code transfer_leadership(struct action *action)
+{
+    struct host *host = action->host;
+
+    host->policy->transfer_us = host->now_us + timeouts_us(host, MOVED_TIMEOUTS);
+    return core_transfer(host, action->id);
+}
+
+static bool takes_vote(struct slice actions, const char *id)
+{
+    struct mp_reader reader = mp_reader_of(actions);
+    struct slice verb, text;
+    uint32_t count = 0;
+    mp_read_array(&reader, &count);
+    while (policy_read_action(&reader, &verb, &text)) {
+        bool takes = slice_equal(verb, slice_text("evict")) || slice_equal(verb, slice_text("demote"));
+        if (takes && slice_equal(text, slice_text(id))) return true;
+    }
+    return false;
+}
+
+static const struct {
+    const char *verb;
+    const char *does, *more; /* log text before and after the id */
+    bool takes_vote;         /* if the server is a voter */
+    void (*check)(struct action *action);
+    configuration_edit *edit; /* null: a transfer of leadership */
+} verbs[] = {
+    {"promote", "makes", " a voter", false, check_promote, edit_to_voter},
+    {"evict", "removes", "", true, check_evict, edit_evict},
+    {"demote", "makes", " a learner", true, check_demote, edit_demote},
+    {"leader", "transfers leadership to", "", false, check_leader, NULL},
+};
+#define VERBS (sizeof verbs / sizeof *verbs)
+
+/* Returns the row of the verb, or VERBS if it has none. */
+static size_t find_verb(struct slice verb)
+{
+    size_t v = 0;
+    while (v < VERBS && !slice_equal(verb, slice_text(verbs[v].verb))) v++;
+    return v;
+}
+
+/* Compares the whole text, because "n1\0x" is not n1. */
+static const struct raft_server *server_named(const struct host *host, struct slice text)
+{
+    const struct raft_configuration *now = host->status.configuration;
+    for (size_t i = 0; i < now->server_count; i++) {
+        if (slice_equal(text, slice_text(now->servers[i].id.text))) return &now->servers[i];
+    }
+    return NULL;
+}
+
+static bool policy_act(struct host *host, struct slice verb, struct slice text, bool too_many)
+{
+    struct action action = {.host = host};
+
+    size_t v = find_verb(verb);
+    action.server = server_named(host, text);
+    if (v == VERBS) {
+        UNSAFE(&action, "it was not asked to admit a server");
+    } else if (action.server == NULL) {
+        UNSAFE(&action, "there is no such server");
+    } else {
+        action.id = action.server->id;
+        verbs[v].check(&action);
+    }
+    if (action.why[0] == 0 && too_many && verbs[v].takes_vote && action.server->role == RAFT_VOTER)
+        UNSAFE(&action, "it would take more than a minority of the votes at once");
+    if (action.postponed) return false;
+    if (action.why[0] != 0) {
+        int length = (int)(text.size < 80 ? text.size : 80);
+        host->counters.policy_refused++;
+        error_set(&host->policy->refusal, ERROR_MEMBERSHIP_DENIED, "%.*s %.*s: %.350s", (int)verb.size,
+                  (const char *)verb.data, length, (const char *)text.data, action.why);
+        log_once(host, LOG_LEVEL_WARN, "refused an action of the membership policy", host->policy->refusal.text);
+        return false;
+    }
+    enum error_code code =
+        verbs[v].edit != NULL ? admin_edit(host, verbs[v].edit, &action.id, NULL) : transfer_leadership(&action);
+    if (code != ERROR_OK) return false; /* not possible now; the next view follows soon */
+    host->counters.policy_done++;
+    error_set(&host->policy->done, ERROR_OK, "%s %s", verbs[v].verb, action.id.text);
+    host_log(host, LOG_LEVEL_INFO, "the policy %s %s%s", verbs[v].does, action.id.text, verbs[v].more);
+    return true;
+}
+
+/* Returns whether the answer would remove or demote more than a minority of the voters. Each voter counts once. */
+static bool policy_takes_too_many(const struct host *host, struct slice actions)
+{
+    const struct raft_configuration *now = host->status.configuration;
+    size_t voters = 0, taken = 0;
+    for (size_t i = 0; i < now->server_count; i++) {
+        if (now->servers[i].role != RAFT_VOTER) continue;
+        voters++;
+        if (takes_vote(actions, now->servers[i].id.text)) taken++;
+    }
+    return taken > (voters - 1) / 2;
+}
+
 /* ---- answers ---- */
 
 /* Every action must be two texts, the first one a known verb. */
-static bool is_sound(struct slice actions, uint32_t *count)
+static bool is_well_formed(struct slice actions, uint32_t *count)
 {
     static const struct mp_limits limits = {.depth = 2, .elements = 3 * ACTIONS_MAX + 1, .bytes = 1 << 20};
     struct mp_reader reader = mp_reader_of(actions);
@@ -157,25 +369,24 @@ static bool is_sound(struct slice actions, uint32_t *count)
     for (uint32_t i = 0; i < *count; i++) {
         if (!policy_read_action(&reader, &verb, &text)) return false;
         bool known = slice_equal(verb, slice_text("admit")) || slice_equal(verb, slice_text("refuse"));
-        if (!known && !policy_acts(verb)) return false;
+        if (!known && find_verb(verb) == VERBS) return false;
     }
     return true;
 }
 
 static void fail(struct host *host, const char *text)
 {
-    char line[ERROR_TEXT_MAX + 64];
+
     host->counters.policy_failed++;
     error_set(&host->policy->problem, ERROR_SCRIPT, "%s", text);
-    snprintf(line, sizeof line, "the membership policy has failed, and nothing is changed: %s", text);
-    policy_say_once(host, LOG_LEVEL_ERROR, line);
+    log_once(host, LOG_LEVEL_ERROR, "the membership policy has failed, and nothing is changed", text);
 }
 
 /* Does the first safe action; its effect is part of the next view. */
-static void hear_review(struct host *host, struct slice actions, const struct error *problem)
+static void on_review(struct host *host, struct slice actions, const struct error *problem)
 {
     uint32_t count = 0;
-    if (problem != NULL || !is_sound(actions, &count)) {
+    if (problem != NULL || !is_well_formed(actions, &count)) {
         fail(host, problem != NULL ? problem->text : "its answer is not a list of actions");
         return;
     }
@@ -190,12 +401,12 @@ static void hear_review(struct host *host, struct slice actions, const struct er
     }
 }
 
-static void hear_case(struct host *host, struct policy_case *one, struct slice actions, const struct error *problem)
+static void on_admission(struct host *host, struct admission *one, struct slice actions, const struct error *problem)
 {
     struct mp_reader reader = mp_reader_of(actions);
     struct slice verb = {0}, text = {0};
     uint32_t count = 0;
-    if (is_sound(actions, &count) && count == 1) {
+    if (is_well_formed(actions, &count) && count == 1) {
         mp_read_array(&reader, &count);
         policy_read_action(&reader, &verb, &text);
     }
@@ -203,54 +414,36 @@ static void hear_case(struct host *host, struct policy_case *one, struct slice a
     bool admits = slice_equal(verb, slice_text("admit"));
     bool votes = slice_equal(text, slice_text("voter"));
     if (problem == NULL && refuses) {
-        one->verdict = POLICY_REFUSED;
+        one->decision = POLICY_REFUSED;
         error_set(&one->error, ERROR_MEMBERSHIP_DENIED, "%.*s", (int)(text.size < 400 ? text.size : 400),
                   (const char *)text.data);
         host->counters.policy_done++;
         host->policy->problem.code = ERROR_OK;
     } else if (problem == NULL && admits && (votes || slice_equal(text, slice_text("learner")))) {
-        one->verdict = votes ? POLICY_VOTER : POLICY_LEARNER;
+        one->decision = votes ? POLICY_VOTER : POLICY_LEARNER;
         host->counters.policy_done++;
         host->policy->problem.code = ERROR_OK;
     } else {
         fail(host, problem != NULL ? problem->text : "it is to admit or to refuse one server, and does neither");
-        one->verdict = POLICY_FAILED;
+        one->decision = POLICY_FAILED;
         one->error = host->policy->problem;
     }
 }
 
-void policy_hear(struct host *host, uint64_t request_id, struct slice actions, const struct error *problem)
+void policy_on_answer(struct host *host, uint64_t request_id, struct slice actions, const struct error *problem)
 {
     struct policy *policy = host->policy;
     bool awaited = policy->leads && host->role == RAFT_LEADER && request_id != 0 && host->stop.stage == STOP_NONE;
     if (!awaited) return;
     if (request_id == policy->request_id) {
         policy->request_id = 0;
-        hear_review(host, actions, problem);
+        on_review(host, actions, problem);
         return;
     }
-    for (size_t i = 0; i < POLICY_CASES; i++) {
-        struct policy_case *one = &policy->cases[i];
-        if (one->request_id != request_id || one->verdict != POLICY_ASKED) continue;
-        hear_case(host, one, actions, problem);
+    for (size_t i = 0; i < ADMISSIONS_MAX; i++) {
+        struct admission *one = &policy->admissions[i];
+        if (one->request_id != request_id || one->decision != POLICY_ASKED) continue;
+        on_admission(host, one, actions, problem);
         return;
     }
-}
-
-bool policy_read_action(struct mp_reader *reader, struct slice *verb, struct slice *text)
-{
-    uint32_t two = 0;
-    return mp_read_array(reader, &two) && two == 2 && mp_read_string(reader, verb) && mp_read_string(reader, text);
-}
-
-/* A policy repeats itself with every view. */
-void policy_say_once(struct host *host, enum log_level level, const char *text)
-{
-    struct policy *policy = host->policy;
-    uint64_t hash = hash_bytes(text, strlen(text));
-    for (size_t i = 0; i < POLICY_SAID; i++) {
-        if (policy->said[i] == hash) return;
-    }
-    policy->said[policy->said_at++ % POLICY_SAID] = hash;
-    host_log(host, level, "%s", text);
 }

@@ -2,8 +2,6 @@
  * keys, and lua/moonclave/meta/policy.lua explains them to authors of policies. */
 #include "host/members/members.h"
 
-#include "base/msgpack/mp.h"
-
 #include <string.h>
 
 static void put_seconds(struct mp_map *map, const char *key, uint64_t value_us)
@@ -11,8 +9,8 @@ static void put_seconds(struct mp_map *map, const char *key, uint64_t value_us)
     mp_write_float(mp_put(map, key), (double)value_us / 1e6);
 }
 
-/* How long a server has been silent. If it has never answered this leader: since the leader was elected, or since the
- * server became a member. */
+/* Returns how long a server has been silent. If it has never answered this leader, that time begins with the election
+ * or with its membership. */
 static uint64_t silent_us(const struct host *host, const struct member *member, const struct raft_peer_status *peer)
 {
     uint64_t last_us = host->led_us;
@@ -25,7 +23,7 @@ static void write_server(const struct host *host, const struct raft_server *serv
 {
     char address[ADDRESS_MAX + 1] = "";
     const struct member *member = candidate ? NULL : member_find(host, server->id.text);
-    const struct raft_peer_status *peer = policy_peer(&host->status, server->id.text);
+    const struct raft_peer_status *peer = peer_status(&host->status, server->id.text);
     bool own = is_self(host, server->id.text);
     uint64_t healthy_us = candidate ? 0 : member->healthy_us;
     raft_index last = host->status.last_index, match = own ? last : candidate ? 0 : peer->match;
@@ -87,7 +85,7 @@ void policy_write_view(const struct host *host, const struct raft_server *candid
 bool policy_heard(const struct host *host, const char *id)
 {
     if (is_self(host, id)) return true;
-    const struct raft_peer_status *peer = policy_peer(&host->status, id);
+    const struct raft_peer_status *peer = peer_status(&host->status, id);
     uint64_t limit_us = timeouts_us(host, 1);
     return !peer->forgot && peer->contact_us != 0 && host->now_us < peer->contact_us + limit_us;
 }
@@ -100,7 +98,7 @@ bool policy_answers(const struct host *host, const struct raft_peer_status *peer
            host->ports.now_us(host->ports.context) < peer->contact_us + limit_us;
 }
 
-const struct raft_peer_status *policy_peer(const struct raft_status *status, const char *id)
+const struct raft_peer_status *peer_status(const struct raft_status *status, const char *id)
 {
     static const struct raft_peer_status nobody;
     for (size_t i = 0; i < status->peer_count; i++) {
@@ -123,7 +121,7 @@ bool label_is_own(const struct raft_label *label)
     return strncmp(label->name, HOST_OWN_LABELS, strlen(HOST_OWN_LABELS)) == 0;
 }
 
-/* What became of its answers. Keys must be sorted. */
+/* Writes what became of the policy's answers. Keys must be sorted. */
 void policy_write_status(const struct host *host, struct buffer *out)
 {
     const struct policy *policy = host->policy;

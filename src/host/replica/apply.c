@@ -19,7 +19,7 @@
 
 /* ---- reading entries ahead ---- */
 
-/* Starts after the entries held here. The core may load the rest meanwhile; then its memory is used. */
+/* Reads the entries after those that are held. If the core loads them meanwhile, its memory is used instead. */
 static void ask_log(struct host *host)
 {
     struct apply *apply = host->apply;
@@ -30,7 +30,7 @@ static void ask_log(struct host *host)
     host->ports.log_read(host->ports.context, apply->token, first, apply->committed, READ_AHEAD_BYTES);
 }
 
-/* Null: it is being read. */
+/* Returns the next entry to apply, or null while it is being read. */
 static const struct raft_entry *next_entry(struct host *host)
 {
     struct apply *apply = host->apply;
@@ -81,8 +81,7 @@ void apply_log_read(struct host *host, const struct raft_entry *entries, size_t 
               apply->asked_first);
 }
 
-/* Releases entries up to an index. */
-static void let_go(struct apply *apply, raft_index up_to)
+void apply_release(struct apply *apply, raft_index up_to)
 {
     while (apply->held_count > 0 && apply->held[apply->held_at].index <= up_to) {
         struct raft_entry *entry = &apply->held[apply->held_at++];
@@ -93,21 +92,16 @@ static void let_go(struct apply *apply, raft_index up_to)
     if (apply->held_count == 0) apply->held_at = 0;
 }
 
-void apply_forget(struct host *host)
-{
-    let_go(host->apply, UINT64_MAX);
-}
-
 void apply_deinit(struct host *host)
 {
-    apply_forget(host);
+    apply_release(host->apply, UINT64_MAX);
     memory_free(host->apply->held);
     buffer_deinit(&host->apply->reply);
 }
 
 /* ---- shared by the types of entries ---- */
 
-void say_applying(const struct host *host, raft_index index)
+void report_applying(const struct host *host, raft_index index)
 {
     if (host->ports.applying != NULL) host->ports.applying(host->ports.context, index);
 }
@@ -157,7 +151,7 @@ enum error_code apply_refuse(struct host *host, enum error_code code, const char
     return code;
 }
 
-/* A retry gets the same reply. */
+/* A retry of the skipped command gets the same reply. */
 enum error_code refuse_skipped(struct host *host)
 {
     return apply_refuse(host, ERROR_COMMAND_FAILED, "an operator had it skipped: it was not done");
@@ -187,7 +181,7 @@ static enum error_code apply_nothing(struct host *host, const struct raft_entry 
     return ERROR_OK;
 }
 
-/* The core has used it since it was appended. */
+/* The core has used the configuration since it was appended. */
 static enum error_code apply_configuration(struct host *host, const struct raft_entry *entry)
 {
     return apply_done(host, "index", entry->index);
@@ -198,7 +192,7 @@ static void warn_of_another_app(struct host *host)
     uint64_t local = bundle_name(buffer_slice(&host->bundle));
     if (host->bundle.size == 0 || local == host->system->app_hash) return;
     host_log(host, LOG_LEVEL_WARN,
-             "the local app (%016" PRIx64 ") differs from the cluster's (%016" PRIx64 "): the cluster's is what runs",
+             "the local app (%016" PRIx64 ") differs from the cluster's (%016" PRIx64 "): this node runs the cluster's",
              local, host->system->app_hash);
 }
 
@@ -208,14 +202,14 @@ static void load_app(struct host *host, const struct machine_entry *stamps, cons
     settings_adopt(host, &init->settings);
     host->route_again = true;
     warn_of_another_app(host);
-    say_applying(host, stamps->index);
+    report_applying(host, stamps->index);
     enum error_code code =
         host->machine.load(host->machine.context, stamps, init->bundle, init->config, &host->app_error);
     if (code == ERROR_INTERNAL) {
         machine_failed(host, stamps->index);
         return;
     }
-    say_applying(host, 0);
+    report_applying(host, 0);
     if (code != ERROR_OK) {
         host->app_error.code = code;
         system_note_app_error(host->system, host->app_error.text);
@@ -251,11 +245,11 @@ static enum error_code apply_command(struct host *host, const struct raft_entry 
         code = refuse_skipped(host);
     } else {
         host->system->entry = stamps;
-        say_applying(host, entry->index);
+        report_applying(host, entry->index);
         code = host->machine.apply(host->machine.context, &stamps, entry->payload.bytes, reply);
     }
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
-    say_applying(host, 0);
+    report_applying(host, 0);
     sessions_keep(sessions, &host->settings, entry, code, buffer_slice(reply));
     return code;
 }
@@ -273,15 +267,15 @@ static enum error_code apply_session(struct host *host, const struct raft_entry 
 /* An entry type without a row belongs to a newer program. Not applying it would make this node diverge, so the node
  * stops. */
 static enum error_code (*const type_rows[RAFT_ENTRY_TYPES])(struct host *host, const struct raft_entry *entry) = {
-    [RAFT_NOOP] = apply_nothing,        [RAFT_CONFIGURATION] = apply_configuration,
-    [RAFT_INIT] = apply_init,           [RAFT_DEPLOY] = apply_deploy,
-    [RAFT_COMMAND] = apply_command,     [RAFT_SESSION] = apply_session,
-    [RAFT_SETTINGS] = settings_applied, [RAFT_SKIP] = apply_skip,
-    [RAFT_RESTORE] = restore_apply,
+    [RAFT_NOOP] = apply_nothing,      [RAFT_CONFIGURATION] = apply_configuration,
+    [RAFT_INIT] = apply_init,         [RAFT_DEPLOY] = apply_deploy,
+    [RAFT_COMMAND] = apply_command,   [RAFT_SESSION] = apply_session,
+    [RAFT_SETTINGS] = apply_settings, [RAFT_SKIP] = apply_skip,
+    [RAFT_RESTORE] = apply_restore,
 };
 
-/* Is there more to do before the next entry is applied? */
-static bool goes_on(const struct host *host)
+/* Returns whether the current entry needs more steps. */
+static bool unfinished(const struct host *host)
 {
     return deploying(host) || (host->apply->timers.firing && host->apply->timers.due_ms <= host->system->clock_ms);
 }
@@ -299,7 +293,7 @@ static enum error_code apply_new(struct host *host, const struct raft_entry *ent
     }
     if (apply->timers.due_ms <= host->system->clock_ms && apply->timers.due_ms != MACHINE_NEVER) {
         timers_fire(host, entry);
-        if (host->dead || goes_on(host)) return ERROR_OK;
+        if (host->dead || unfinished(host)) return ERROR_OK;
     }
     buffer_clear(&apply->reply);
     return type_rows[entry->type](host, entry);
@@ -333,29 +327,28 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     apply->term = entry->term;
     apply->applied = entry->index;
     if (apply->timers.firing) timers_end(host);
-    timers_look(host);
+    timers_update(host);
     skip_passed(host, entry->index);
     apply->log_chain = entry->chain;
     snapshot_note(host, entry);
     host->counters.applied++;
     answer_index(host, entry, code);
-    let_go(apply, apply->applied);
+    apply_release(apply, apply->applied);
 }
 
-/* Starts an entry, or continues one that takes many turns. */
-static void apply_entry(struct host *host, const struct raft_entry *entry)
+/* Starts an entry, or continues one that takes many turns. Returns the code of its reply once it is complete. */
+static enum error_code apply_entry(struct host *host, const struct raft_entry *entry)
 {
     if (deploying(host) && skip_due(host, entry->index)) deploy_abandon(host);
     enum error_code code = deploying(host) ? deploy_step(host, entry) : apply_new(host, entry);
-    if (!host->dead && !goes_on(host)) applied(host, entry, code);
+    if (!host->dead && !unfinished(host)) applied(host, entry, code);
+    return code;
 }
 
-/* Flattened, so that apply_run stays the only caller of these functions, and keeps them inline. */
-__attribute__((flatten)) enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
+enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
 {
-    enum error_code code = apply_new(host, entry);
-    while (!host->dead && goes_on(host)) code = deploying(host) ? deploy_step(host, entry) : apply_new(host, entry);
-    if (!host->dead) applied(host, entry, code);
+    enum error_code code = apply_entry(host, entry);
+    while (!host->dead && unfinished(host)) code = apply_entry(host, entry);
     return code;
 }
 
@@ -369,15 +362,15 @@ bool apply_run(struct host *host, uint64_t until_us)
     bool resumed = apply->timers.firing;
     if (timed && apply->applied < apply->committed) host_now(host);
     while (apply->applied < apply->committed && !over && !host->dead && !restoring(host) &&
-           host->stop.stage < STOP_DRAINING && apply->applied < host->divergence->hold) {
+           host->stop.stage < STOP_DRAINING && apply->applied < host->divergence->apply_limit) {
         const struct raft_entry *entry = next_entry(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
         uint64_t began_us = host->now_us;
         raft_index index = entry->index;
         apply_entry(host, entry);
-        over = timed ? host_now(host) >= until_us : midway(host); /* at least one slice per turn */
-        if (resumed && !midway(host)) over = true;                /* queries and snapshots have waited for this entry */
-        if (timed) watch_applied(host, index, host->now_us - began_us);
+        over = timed ? host_now(host) >= until_us : half_applied(host); /* at least one slice per turn */
+        if (resumed && !half_applied(host)) over = true; /* queries and snapshots have waited for this entry */
+        if (timed) monitor_applied(host, index, host->now_us - began_us);
     }
     if (apply->applied > apply->reported && host_runs(host)) {
         apply->reported = apply->applied;

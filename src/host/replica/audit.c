@@ -7,9 +7,9 @@
  */
 #include "host/replica/replica.h"
 
-#define SLICE_WORK       32768 /* about 0.1 ms */
-#define PAUSE_US         20000 /* for each slice */
-#define PAUSE_HEARTBEATS 3     /* and for each audit */
+#define SLICE_WORK       32768 /* a slice takes about 0.1 ms */
+#define PAUSE_US         20000 /* the pause grows by this for each slice */
+#define PAUSE_HEARTBEATS 3     /* the shortest pause between audits */
 
 uint64_t audit_sum(const struct host *host, uint64_t hash)
 {
@@ -29,21 +29,21 @@ void audit_abandon(struct host *host)
 bool audit_turn(struct host *host)
 {
     struct divergence *divergence = host->divergence;
-    if (midway(host)) return false;
+    if (half_applied(host)) return false;
     if (!divergence->auditing) {
-        bool free = host->apply->app_loaded && snapshots_rest(host) && host->stop.stage == STOP_NONE;
+        bool free = host->apply->app_loaded && snapshots_idle(host) && host->stop.stage == STOP_NONE;
         if (!free || !comparing(host) || host->now_us < divergence->audit_us) return false;
         divergence->audit_hash = host->machine.snapshot_begin(host->machine.context);
         divergence->audit_slices = 0;
         divergence->auditing = true;
     }
-    buffer_clear(&host->scratch);
-    bool more = host->machine.snapshot_step(host->machine.context, SLICE_WORK, &host->scratch);
+
+    bool more = host->machine.snapshot_step(host->machine.context, SLICE_WORK, scratch_clear(host));
     divergence->audit_slices++;
     if (more) return true;
     bool intact = audit_sum(host, divergence->audit_hash) == divergence->audit_hash;
     audit_abandon(host);
-    divergence->told.audits++;
+    divergence->report.audits++;
     if (!intact) divergence_damaged(host);
     return false;
 }

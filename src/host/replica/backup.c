@@ -6,9 +6,6 @@
  */
 #include "host/replica/replica.h"
 
-#include "base/msgpack/mp.h"
-#include "raft/snapshot_meta.h"
-
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -16,12 +13,7 @@
 
 bool snapshot_is_asked(const struct waiter *waiter)
 {
-    return is_order(waiter, "snapshot", NULL) || backup_is_asked(waiter);
-}
-
-bool backup_is_asked(const struct waiter *waiter)
-{
-    return is_order(waiter, "backup", NULL);
+    return is_admin_action(waiter, "snapshot", NULL) || is_admin_action(waiter, "backup", NULL);
 }
 
 static void refuse_incomplete(struct host *host, struct waiter *waiter, raft_index needed)
@@ -43,9 +35,9 @@ static void route_stale(struct host *host, struct waiter *waiter)
 {
     const struct apply *apply = host->apply;
     raft_status(host->raft, &host->status);
-    if (waiter->least_index == 0) waiter->least_index = apply->committed;
+    if (waiter->min_index == 0) waiter->min_index = apply->committed;
     raft_index needed = apply->found < host->status.last_index ? apply->found : host->status.last_index;
-    if (needed < waiter->least_index) needed = waiter->least_index;
+    if (needed < waiter->min_index) needed = waiter->min_index;
     bool waited = host->now_us >= waiter->arrived_us + timeouts_us(host, LEADER_TIMEOUTS);
     if (apply->applied >= needed || state_diverged(host))
         snapshot_ask(host, waiter);
@@ -59,7 +51,7 @@ static void route_stale(struct host *host, struct waiter *waiter)
 void snapshot_route(struct host *host, struct waiter *waiter)
 {
     bool stale = waiter->consistency == CONSISTENCY_STALE;
-    if (!backup_is_asked(waiter) || (stale && host->raft == NULL)) {
+    if (!is_admin_action(waiter, "backup", NULL) || (stale && host->raft == NULL)) {
         snapshot_ask(host, waiter);
     } else if (stale) {
         route_stale(host, waiter);
@@ -70,30 +62,20 @@ void snapshot_route(struct host *host, struct waiter *waiter)
     }
 }
 
-/* Remembers the meta of the newest snapshot. */
-void backup_noted(struct host *host, const struct raft_snapshot_meta *meta)
-{
-    struct buffer *newest = &host->snapshots->newest;
-    buffer_clear(newest);
-    raft_snapshot_meta_encode(meta, newest);
-}
-
 void backup_answer(struct host *host, struct waiter *waiter)
 {
     const struct snapshots *snapshots = host->snapshots;
-    struct buffer *body = &host->scratch;
-    if (snapshots->index < waiter->least_index) { /* a repair has taken the state back */
+    if (snapshots->index < waiter->min_index) { /* a repair has taken the state back */
         arrive_again(host, waiter);
         return;
     }
-    buffer_clear(body);
-    struct mp_map map = mp_map_begin(body);
-    /* Hashes are signed 64-bit integers here. */
+    struct mp_map map = scratch_map(host);
+    /* Hashes are written as signed 64-bit integers. */
     mp_write_integer(mp_put(&map, "app"), (int64_t)snapshots->newest_app);
     mp_write_integer(mp_put(&map, "cluster"), (int64_t)host->identity.cluster);
     mp_put_u64(&map, "index", snapshots->index);
     mp_write_string(mp_put(&map, "meta"), buffer_slice(&snapshots->newest));
     mp_put_u64(&map, "size", snapshots->size);
     mp_put_u64(&map, "time_ms", snapshots->newest_ms);
-    answer(host, waiter, ERROR_OK, buffer_slice(body));
+    answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }

@@ -3,14 +3,14 @@
  *
  * Every node advances it by its monotonic clock, from the latest stamp applied (a leader: from the latest stamp in its
  * log). So a new leader continues it, and no wall clock can stop it. Wall clocks only correct it, never backwards, and
- * only by majority. Each answer to an append has the wall clock of its sender. `least` is the latest time that the
- * clocks of a majority of the voters have reached, `most` the earliest time that the clocks of a majority have not
+ * only by majority. Each answer to an append has the wall clock of its sender. `min` is the latest time that the
+ * clocks of a majority of the voters have reached, `max` the earliest time that the clocks of a majority have not
  * passed. If the clocks of a majority are right, the true time is between the two.
  *
  * - The time runs a hundredth faster or slower until a difference is gone.
- * - A new leader does not know how long there was no leader, so it moves the time forward to `least` at once. It stamps
+ * - A new leader does not know how long there was no leader, so it moves the time forward to `min` at once. It stamps
  *   no command before it knows the clocks of a majority, unless its own clock agrees with the replicated time.
- * - Later the time jumps forward only if `least` has been far ahead for a while. A clock that jumps and is set right
+ * - Later the time jumps forward only if `min` has been far ahead for a while. A clock that jumps and is set right
  *   again has no effect.
  * - If the time is more than a day ahead, because the clocks were once, it runs at normal speed: slowing down would
  *   take years.
@@ -20,34 +20,34 @@
 #include <stdlib.h>
 
 #define CORRECTION 100                  /* fraction of the passed time by which a difference is reduced */
-#define SLOWED_US  INT64_C(86400000000) /* no slowing down beyond this */
+#define SLOWED_US  INT64_C(86400000000) /* a time that is further ahead is not slowed down */
 #define PATIENCE   60                   /* election timeouts until a leader accepts clocks that are far ahead */
 #define OFF_US     (HOST_CLOCK_OFF_MS * 1000)
 #define LATEST_MS  (INT64_MAX / 4000) /* later times are compared as this one */
 
-int64_t clock_beside_us(const struct host *host, uint64_t time_ms)
+int64_t clock_offset_us(const struct host *host, uint64_t time_ms)
 {
     return (int64_t)(time_ms < LATEST_MS ? time_ms : LATEST_MS) * 1000 - (int64_t)host->now_us;
 }
 
-/* The corrected time since it was last written down. */
+/* Returns the corrected time that has passed since clock->since_us. */
 static uint64_t passed_us(const struct host *host)
 {
     const struct clock *clock = host->clock;
-    uint64_t passed = host->now_us - clock->since_us, most = (uint64_t)llabs(clock->apart_us);
-    uint64_t correction = passed / CORRECTION < most ? passed / CORRECTION : most;
-    return clock->apart_us < 0 ? passed - correction : passed + correction;
+    uint64_t passed = host->now_us - clock->since_us, max = (uint64_t)llabs(clock->correction_us);
+    uint64_t correction = passed / CORRECTION < max ? passed / CORRECTION : max;
+    return clock->correction_us < 0 ? passed - correction : passed + correction;
 }
 
-/* Writes down the current time and ends the correction. */
-static void carry_on(struct host *host)
+/* Moves since_us to now, and ends the correction. */
+static void rebase(struct host *host)
 {
     struct clock *clock = host->clock;
     uint64_t part_us = clock->part_us + passed_us(host);
     clock->time_ms += part_us / 1000;
     clock->part_us = part_us % 1000;
     clock->since_us = host->now_us;
-    clock->apart_us = 0;
+    clock->correction_us = 0;
 }
 
 uint64_t clock_ms(const struct host *host)
@@ -69,7 +69,7 @@ void clock_follow(struct host *host)
 void clock_note(struct host *host, uint64_t stamp_ms)
 {
     if (stamp_ms <= clock_ms(host)) return;
-    carry_on(host);
+    rebase(host);
     host->clock->time_ms = stamp_ms;
 }
 
@@ -78,9 +78,9 @@ void clock_note(struct host *host, uint64_t stamp_ms)
 void clock_correct(struct host *host)
 {
     struct clock *clock = host->clock;
-    carry_on(host);
-    int64_t behind_us = clock->least_us - clock_beside_us(host, clock->time_ms);
-    int64_t ahead_us = clock_beside_us(host, clock->time_ms) - clock->most_us;
+    rebase(host);
+    int64_t behind_us = clock->min_us - clock_offset_us(host, clock->time_ms);
+    int64_t ahead_us = clock_offset_us(host, clock->time_ms) - clock->max_us;
     bool far = behind_us > OFF_US;
     if (!far) clock->far_since_us = 0;
     if (far && clock->far_since_us == 0) clock->far_since_us = host->now_us;
@@ -91,9 +91,9 @@ void clock_correct(struct host *host)
                      (double)behind_us / 1e6);
         clock->time_ms += (uint64_t)behind_us / 1000;
     } else if (behind_us > 0 && !far) {
-        clock->apart_us = behind_us;
+        clock->correction_us = behind_us;
     } else if (ahead_us > 0 && ahead_us <= SLOWED_US) {
-        clock->apart_us = -ahead_us;
+        clock->correction_us = -ahead_us;
     }
     clock->set = clock->asked = true;
 }

@@ -17,10 +17,9 @@
  */
 #include "host/replica/replica.h"
 
-#include "base/msgpack/mp.h"
-
 #include <assert.h>
 #include <inttypes.h>
+#include <stdlib.h>
 #include <string.h>
 
 #define STEP_WORK  4000 /* VM instructions: a few milliseconds if every second one writes */
@@ -50,7 +49,7 @@ static bool read_payload(struct slice payload, struct payload *deploy)
     return deploy->any || item.type == MP_INTEGER;
 }
 
-/* {"from", "hash", "index", "to"}; without versions nothing had to be done. */
+/* Writes {from, hash, index, to}. `versions` is null if the app was running already. */
 static void write_reply(struct host *host, const struct machine_versions *versions)
 {
     struct mp_map map = mp_map_begin(&host->apply->reply);
@@ -62,17 +61,13 @@ static void write_reply(struct host *host, const struct machine_versions *versio
 
 /* ---- the request ---- */
 
-/* 16 hexadecimal digits. */
+/* Reads a hash that is written as 16 hexadecimal digits. */
 static bool read_hash(struct mp_item item, uint64_t *hash)
 {
-    *hash = 0;
-    if (item.type != MP_STRING || item.string.size != 16) return false;
-    for (size_t i = 0; i < 16; i++) {
-        const char *digit = memchr("0123456789abcdef", item.string.data[i], 16);
-        if (digit == NULL) return false;
-        *hash = *hash << 4 | (uint64_t)(digit - "0123456789abcdef");
-    }
-    return true;
+    char text[17];
+    if (item.type != MP_STRING || !slice_to_text(item.string, text, sizeof text)) return false;
+    *hash = strtoull(text, NULL, 16);
+    return strspn(text, "0123456789abcdef") == 16;
 }
 
 static bool read_asked(struct slice arguments, struct payload *deploy)
@@ -89,49 +84,47 @@ static bool read_asked(struct slice arguments, struct payload *deploy)
 void deploy_propose(struct host *host, struct waiter *waiter, struct slice arguments)
 {
     struct payload deploy;
-    struct buffer bytes = {0};
     if (!read_asked(arguments, &deploy)) {
         answer_error(host, waiter, ERROR_BAD_REQUEST,
                      "`bundle` is the new version's files as bytes (`moonclave deploy` makes them), and `replaces` the "
                      "hash of the one it follows, 16 hexadecimal digits as in the status");
         return;
     }
-    struct mp_map map = mp_map_begin(&bytes);
+    struct mp_map map = scratch_map(host);
     mp_write_string(mp_put(&map, "bundle"), deploy.bundle);
     if (deploy.any)
         mp_write_nil(mp_put(&map, "replaces"));
     else
         mp_write_integer(mp_put(&map, "replaces"), (int64_t)deploy.replaces);
-    propose_for(host, waiter, RAFT_DEPLOY, buffer_slice(&bytes));
-    buffer_deinit(&bytes);
+    propose_for(host, waiter, RAFT_DEPLOY, buffer_slice(&host->scratch));
 }
 
 /* ---- commands to try a new version with ---- */
 
-/* An entry in memory is newer: it may have replaced one of `former`. */
-static const struct raft_entry *entry_at(const struct host *host, const struct raft_entry *former, size_t count,
+/* Prefers the entry in memory, because it may have replaced one of `previous`. */
+static const struct raft_entry *entry_at(const struct host *host, const struct raft_entry *previous, size_t count,
                                          raft_index index)
 {
     const struct raft_entry *entry = raft_entry_at(host->raft, index);
-    if (entry != NULL || count == 0 || index < former->index || index - former->index >= count) return entry;
-    return &former[index - former->index];
+    if (entry != NULL || count == 0 || index < previous->index || index - previous->index >= count) return entry;
+    return &previous[index - previous->index];
 }
 
-void host_last_commands(const struct host *host, const struct raft_entry *former, size_t former_count,
+void host_last_commands(const struct host *host, const struct raft_entry *previous, size_t previous_count,
                         struct buffer *out)
 {
     raft_index first = host->apply->applied + 1;
     const struct raft_entry *entry;
     uint32_t count = 0;
     size_t bytes = 0;
-    while (count < HOST_LAST_COMMANDS && (entry = entry_at(host, former, former_count, first - 1)) != NULL) {
+    while (count < HOST_LAST_COMMANDS && (entry = entry_at(host, previous, previous_count, first - 1)) != NULL) {
         if (entry->type == RAFT_COMMAND && (bytes += entry->payload.bytes.size) > LAST_COMMANDS_BYTES) break;
         count += entry->type == RAFT_COMMAND;
         first--;
     }
     mp_write_array(out, count);
     for (; count > 0; first++) {
-        entry = entry_at(host, former, former_count, first);
+        entry = entry_at(host, previous, previous_count, first);
         if (entry->type != RAFT_COMMAND) continue;
         mp_write_array(out, 5);
         mp_write_u64(out, entry->index);
@@ -150,10 +143,9 @@ static enum error_code end(struct host *host, const struct raft_entry *entry, en
 {
     struct payload deploy;
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
-    say_applying(host, 0);
+    report_applying(host, 0);
     bool read = read_payload(entry->payload.bytes, &deploy);
-    assert(read); /* as when it began */
-    (void)read;
+    assert(read); /* it was read when the DEPLOY began */
     if (code != ERROR_OK) {
         host_log(host, LOG_LEVEL_INFO,
                  "the app %016" PRIx64 " is refused at index %" PRIu64 ", nothing has changed: %s",
@@ -176,7 +168,7 @@ static enum error_code begin(struct host *host, const struct raft_entry *entry, 
     struct machine_entry stamps = stamps_of(host, entry);
     struct error error;
     enum error_code code;
-    say_applying(host, entry->index);
+    report_applying(host, entry->index);
     *host->deploy = (struct deploy){0};
     if (!host->apply->app_loaded) {
         code = machine->load(machine->context, &stamps, deploy->bundle, system_config(host->system), &error);
@@ -225,7 +217,7 @@ enum error_code deploy_step(struct host *host, const struct raft_entry *entry)
     enum error_code code = host->machine.upgrade_step(host->machine.context, STEP_WORK, &more, &error);
     host->deploy->steps++;
     if (more) return code;
-    if (host->deploy->steps >= MANY_STEPS) host->snapshots->long_deploy = entry->index; /* refused or not */
+    if (host->deploy->steps >= MANY_STEPS) host->snapshots->long_deploy = entry->index; /* also if the app is refused */
     host->deploy->index = 0;
     return end(host, entry, code, &error);
 }
@@ -235,5 +227,5 @@ void deploy_abandon(struct host *host)
     if (!deploying(host)) return;
     host->deploy->index = 0;
     host->machine.upgrade_end(host->machine.context);
-    say_applying(host, 0);
+    report_applying(host, 0);
 }

@@ -4,8 +4,8 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define SHOWN  24 /* bytes of a string */
-#define BEFORE 8  /* of them, before the first byte that differs */
+#define SHOWN  24 /* bytes shown of a string */
+#define BEFORE 8  /* bytes shown before the first one that differs */
 
 /* A table that is being read. */
 struct side {
@@ -16,7 +16,7 @@ struct side {
     struct slice value; /* empty: the table has ended */
 };
 
-static bool open_side(struct side *side, struct slice bytes) /* true: it is a table */
+static bool open_side(struct side *side, struct slice bytes) /* Returns true for a table. */
 {
     *side = (struct side){.reader = mp_reader_of(bytes)};
     if (!mp_read(&side->reader, &side->head)) side->head.type = MP_UNSIGNED; /* no value of a state has this type */
@@ -33,15 +33,15 @@ static bool next(struct side *side)
     return there;
 }
 
-/* Appends to a text of HOST_SHOWN_MAX bytes, as far as there is room. */
+/* Appends to a text of HOST_SHOWN_MAX bytes, and cuts what does not fit. */
 #define ADD(text, ...) snprintf((text) + strlen(text), HOST_SHOWN_MAX - strlen(text), __VA_ARGS__)
 
-static void add_string(char *text, struct slice string, size_t from, size_t most)
+static void add_string(char *text, struct slice string, size_t from, size_t max)
 {
     if (from > 0) ADD(text, "...");
-    for (size_t i = from; i < string.size && i < from + most; i++)
+    for (size_t i = from; i < string.size && i < from + max; i++)
         ADD(text, string.data[i] >= ' ' && string.data[i] <= '~' ? "%c" : "\\x%02x", string.data[i]);
-    if (string.size > from + most) ADD(text, "...");
+    if (string.size > from + max) ADD(text, "...");
 }
 
 static void describe(char *text, const struct mp_item *value, const struct mp_item *other)
@@ -89,7 +89,7 @@ static bool descend(struct side *a, struct side *b, char *path)
 }
 
 /* The app's state is the third tree (restore.c). Its timers may follow (state/state.h). */
-static struct slice state_of(struct slice snapshot, struct slice *annex)
+static struct slice state_of(struct slice snapshot, struct slice *system_root)
 {
     struct slice root = {0};
     struct mp_reader reader = mp_reader_of(snapshot);
@@ -99,19 +99,19 @@ static struct slice state_of(struct slice snapshot, struct slice *annex)
     struct slice rest = slice_of(reader.at, (size_t)(reader.end - reader.at));
     struct mp_item first;
     if (!mp_read(&reader, &first) || first.type != MP_BOOLEAN) return rest;
-    if (mp_skip(&reader, &root)) mp_skip(&reader, annex);
+    if (mp_skip(&reader, &root)) mp_skip(&reader, system_root);
     return root;
 }
 
 bool difference_find(struct slice ours, struct slice theirs, struct host_difference *difference)
 {
-    struct slice our_annex = {0}, their_annex = {0};
-    struct side a = {.value = state_of(ours, &our_annex)}, b = {.value = state_of(theirs, &their_annex)};
+    struct slice our_system_root = {0}, their_system_root = {0};
+    struct side a = {.value = state_of(ours, &our_system_root)}, b = {.value = state_of(theirs, &their_system_root)};
     memset(difference, 0, sizeof *difference);
-    if (slice_equal(a.value, b.value) && !slice_equal(our_annex, their_annex)) {
+    if (slice_equal(a.value, b.value) && !slice_equal(our_system_root, their_system_root)) {
         ADD(difference->key, "(timers)");
-        a.value = our_annex;
-        b.value = their_annex;
+        a.value = our_system_root;
+        b.value = their_system_root;
     }
     for (int depth = 0; depth <= VALUE_DEPTH_MAX; depth++) {
         bool a_is_table = open_side(&a, a.value), b_is_table = open_side(&b, b.value);

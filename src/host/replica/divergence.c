@@ -1,11 +1,11 @@
-/* Whether this node trusts its state, and what it tells clients and operators if it does not: see divergence.h. */
+/* Tracks whether this node trusts its state, and informs clients and operators if it does not: see divergence.h. */
 #include "host/replica/replica.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 
 #define RELAPSE_TIMEOUTS 600 /* election timeouts: a difference within this time of the last one is a relapse */
-#define RELAPSES_MAX     8   /* each one doubles the pause before the repair */
+#define RELAPSES_MAX     8   /* each relapse doubles the pause before the repair */
 
 static const struct {
     const char *name, *text;
@@ -20,17 +20,17 @@ static const struct {
 void divergence_init(struct host *host, const struct host_options *options)
 {
     struct divergence *divergence = host->divergence;
-    divergence->hold = UINT64_MAX;
+    divergence->apply_limit = UINT64_MAX;
     divergence->first = 1;
     divergence->redact_state = options->redact_state;
-    divergence->told.consistency = options->consistency;
-    divergence->recalls = options->consistency == HOST_DISPUTED;
-    snprintf(divergence->told.cause, sizeof divergence->told.cause, "before its last start");
+    divergence->report.consistency = options->consistency;
+    divergence->dispute_restored = options->consistency == HOST_DISPUTED;
+    snprintf(divergence->report.cause, sizeof divergence->report.cause, "before its last start");
 }
 
 const struct host_divergence *host_divergence(const struct host *host)
 {
-    return &host->divergence->told;
+    return &host->divergence->report;
 }
 
 const char *host_consistency_name(enum host_consistency consistency)
@@ -56,12 +56,6 @@ bool hash_at(const struct host *host, raft_index index, uint64_t *hash)
 
 /* ---- notes ---- */
 
-struct mp_map note_begin(struct host *host)
-{
-    buffer_clear(&host->scratch);
-    return mp_map_begin(&host->scratch);
-}
-
 void note_send(struct host *host, const struct raft_id *to)
 {
     host->ports.send_state_note(host->ports.context, to, buffer_slice(&host->scratch));
@@ -78,31 +72,30 @@ uint64_t note_number(struct slice note, const char *key)
 
 void divergence_set_consistency(struct host *host, enum host_consistency consistency)
 {
-    struct host_divergence *told = &host->divergence->told;
-    if (told->consistency == consistency) return;
-    told->consistency = consistency;
+    struct host_divergence *report = &host->divergence->report;
+    if (report->consistency == consistency) return;
+    report->consistency = consistency;
     if (consistency != HOST_DIVERGED && host->ports.store_consistency != NULL)
         host->ports.store_consistency(host->ports.context,
                                       consistency == HOST_DISPUTED ? HOST_DISPUTED : HOST_CONSISTENT);
-    host->divergence->recalls = false;
+    host->divergence->dispute_restored = false;
     host->route_again = true;
     host->divergence->round = 0;
-    host->divergence->beat_us = host->divergence->wake_us = host_now(host);
+    host->divergence->heartbeat_us = host->divergence->wake_us = host_now(host);
     if (consistency == HOST_DIVERGED)
-        host_log(host, LOG_LEVEL_ERROR, "the state diverged %s: this node stops serving for a repair", told->cause);
+        host_log(host, LOG_LEVEL_ERROR, "the state diverged %s: this node stops serving for a repair", report->cause);
     else if (consistency != HOST_REPAIRED)
         host_log(host, consistency == HOST_CONSISTENT ? LOG_LEVEL_INFO : LOG_LEVEL_ERROR, "%s",
                  consistencies[consistency].text);
-    bool shows = consistency == HOST_REPAIRED && told->difference.key[0] != 0;
-    struct mp_map data = note_begin(host);
-    if (consistency == HOST_DIVERGED) mp_put_text(&data, "cause", told->cause);
+    bool shows = consistency == HOST_REPAIRED && report->difference.key[0] != 0;
+    struct mp_map data = scratch_map(host);
+    if (consistency == HOST_DIVERGED) mp_put_text(&data, "cause", report->cause);
     mp_put_text(&data, "consistency", consistencies[consistency].name);
-    mp_put_u64(&data, "index", told->index);
-    if (shows) mp_put_text(&data, "key", told->difference.key);
-    if (shows) mp_put_text(&data, "ours", told->difference.ours);
-    if (shows) mp_put_text(&data, "theirs", told->difference.theirs);
-    if (host->ports.event != NULL)
-        host->ports.event(host->ports.context, EVENT_DIVERGENCE, buffer_slice(&host->scratch));
+    mp_put_u64(&data, "index", report->index);
+    if (shows) mp_put_text(&data, "key", report->difference.key);
+    if (shows) mp_put_text(&data, "ours", report->difference.ours);
+    if (shows) mp_put_text(&data, "theirs", report->difference.theirs);
+    event_send(host, EVENT_DIVERGENCE);
 }
 
 static void leave_service(struct host *host, raft_index index, const char *how)
@@ -110,13 +103,13 @@ static void leave_service(struct host *host, raft_index index, const char *how)
     struct divergence *divergence = host->divergence;
     struct waiter_list *asked = &host->waiters.lists[WAITER_SNAPSHOT];
     bool relapse =
-        divergence->told.found++ > 0 && host->now_us - divergence->found_us < timeouts_us(host, RELAPSE_TIMEOUTS);
+        divergence->report.found++ > 0 && host->now_us - divergence->found_us < timeouts_us(host, RELAPSE_TIMEOUTS);
     divergence->relapses = relapse ? divergence->relapses + (divergence->relapses < RELAPSES_MAX) : 0;
     divergence->found_us = host->now_us;
     divergence->again_us = host->now_us + timeouts_us(host, (UINT64_C(1) << divergence->relapses) - 1);
-    divergence->told.index = index;
-    divergence->told.difference.key[0] = 0;
-    snprintf(divergence->told.cause, sizeof divergence->told.cause, "%s entry %" PRIu64, how, index);
+    divergence->report.index = index;
+    divergence->report.difference.key[0] = 0;
+    snprintf(divergence->report.cause, sizeof divergence->report.cause, "%s entry %" PRIu64, how, index);
     buffer_clear(&divergence->commands);
     host_last_commands(host, NULL, 0, &divergence->commands);
     if (host->snapshots->stage != SNAPSHOT_FINISHING) snapshot_abandon(host);
@@ -132,7 +125,7 @@ void divergence_found(struct host *host, raft_index index, bool exact)
     undone_report(host, index, exact);
 }
 
-/* No snapshot has this state, so a restart repairs it, too. The only voter has no other way. */
+/* No snapshot has the damaged state, so a restart repairs it, too. A sole voter has no other way. */
 void divergence_damaged(struct host *host)
 {
     bool alone = true;
@@ -151,13 +144,13 @@ void divergence_damaged(struct host *host)
 
 void divergence_refuse(struct host *host, struct waiter *waiter)
 {
-    answer_later(host, waiter, ERROR_UNAVAILABLE, consistencies[host->divergence->told.consistency].text);
+    answer_later(host, waiter, ERROR_UNAVAILABLE, consistencies[host->divergence->report.consistency].text);
 }
 
 /* A copy of a wrong state would be a second vote for it. */
 bool divergence_allows_send(const struct host *host, raft_index snapshot)
 {
     const struct divergence *divergence = host->divergence;
-    return state_trusted(host) && snapshot >= divergence->mended &&
+    return state_trusted(host) && snapshot >= divergence->repaired_index &&
            (!comparing(host) || snapshot <= divergence->undisputed);
 }

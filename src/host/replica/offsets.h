@@ -6,7 +6,7 @@
  * `moonclave repair recover` continues from a log that lacks its newest entries. So an offset is added to each of them.
  *
  * The fence offset is added to indexes and terms. It is 0 in a new cluster, and grows with each restore and recovery.
- * It must then exceed numbers that are not known here: those that the former cluster gave out after the backup, and
+ * It must then exceed numbers that are not known here: those that the previous cluster gave out after the backup, and
  * those of other clusters that were made from its backups. The replicated time bounds them, because no cluster appends
  * more than a million entries a second for long.
  *
@@ -15,7 +15,7 @@
  * are far apart, even if they run at the same time.
  *
  * JSON clients read all these numbers as doubles, so they stay below 2^53. The fence offset grows by 3.2 * 10^13 a year
- * from 2026 on, up to 2^52, and by 2^32 for each restore or recovery, which leaves room for a million of them.
+ * from 2026 on, up to 2^52, and by 2^32 for each restore or recovery, which leaves space for a million of them.
  */
 #ifndef MOONCLAVE_HOST_REPLICA_OFFSETS_H
 #define MOONCLAVE_HOST_REPLICA_OFFSETS_H

@@ -48,24 +48,6 @@ static size_t gather(struct host *host)
     return count;
 }
 
-/* A command that may have been done earlier cannot be refused, so it is retried. */
-static void refuse(struct host *host, struct waiter *waiter, enum error_code code)
-{
-    bool passes = code == ERROR_OVERLOADED || code == ERROR_DISK_FULL;
-    if (waiter->uncertain && passes && may_ask_again(host, waiter)) {
-        park(host, waiter, retry_at(host));
-    } else {
-        if (code == ERROR_OVERLOADED) waiter->limit = "uncommitted_bytes_max";
-        answer_later(host, waiter, code, NULL);
-    }
-}
-
-static void refuse_rest(struct host *host)
-{
-    struct waiter_list *list = &host->waiters.lists[WAITER_COMMAND];
-    while (list->first != NULL) refuse(host, list->first, ERROR_OVERLOADED);
-}
-
 static enum error_code propose_batch(struct host *host, size_t count)
 {
     struct raft_event event = {.type = RAFT_EVENT_PROPOSE};
@@ -80,7 +62,7 @@ static enum error_code propose_batch(struct host *host, size_t count)
     host->batch->time_ms = time_ms;
     host->counters.propose_steps++;
     host->counters.proposals += count;
-    watch_proposed(host, host->batch->entries[count - 1].index);
+    monitor_proposed(host, host->batch->entries[count - 1].index);
     return code;
 }
 
@@ -94,15 +76,19 @@ static void batch_accepted(struct host *host, size_t count)
     }
 }
 
-/* The entries were certainly not appended, so the commands may go to another leader. */
+/* The entries were certainly not appended, so the commands may go to another leader. A command that an earlier attempt
+ * may have done cannot be refused, so it is retried. */
 static void batch_refused(struct host *host, size_t count, enum error_code code)
 {
+    bool transferring = code == ERROR_NOT_LEADER || code == ERROR_UNAVAILABLE;
+    bool temporary = code == ERROR_OVERLOADED || code == ERROR_DISK_FULL;
     for (size_t i = 0; i < count; i++) {
         struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first;
-        if (code == ERROR_NOT_LEADER || code == ERROR_UNAVAILABLE) { /* leadership is being transferred */
+        if (transferring || (waiter->uncertain && temporary && may_ask_again(host, waiter))) {
             park(host, waiter, retry_at(host));
         } else {
-            refuse(host, waiter, code);
+            if (code == ERROR_OVERLOADED) waiter->limit = "uncommitted_bytes_max";
+            answer_later(host, waiter, code, NULL);
         }
     }
 }
@@ -112,7 +98,7 @@ static void propose_commands(struct host *host)
 {
     size_t count = gather(host);
     if (count == 0) {
-        refuse_rest(host);
+        batch_refused(host, host->waiters.lists[WAITER_COMMAND].count, ERROR_OVERLOADED);
         return;
     }
     enum error_code code = propose_batch(host, count);
@@ -133,13 +119,13 @@ void propose_turn(struct host *host)
 
 enum error_code propose_one(struct host *host, enum raft_entry_type type, struct slice payload)
 {
-    struct blob *blob = blob_new(payload.data, payload.size);
+    struct raft_payload copy = payload_copy(payload);
     struct raft_entry *entry = batch_entry(host, 0);
     entry->type = (uint8_t)type;
-    entry->payload = (struct raft_payload){blob, slice_of(blob->data, blob->size)};
+    entry->payload = copy;
     bool may = type == RAFT_INIT || host->clock->set;
     enum error_code code = may ? propose_batch(host, 1) : ERROR_UNAVAILABLE;
-    blob_unref(blob);
+    blob_unref(copy.blob);
     return code;
 }
 

@@ -4,13 +4,11 @@
  * Raft's InstallSnapshot would also replace the log, and with it entries that this node has acknowledged. So the node
  * fetches a snapshot itself and stores it as if it had taken it. The core sees an ordinary snapshot.
  *
- * The node stops applying and asks for a snapshot that is not older than its state: the note {least, offset}. The
+ * The node stops applying and asks for a snapshot that is not older than its state: the note {min_index, offset}. The
  * leader answers {bytes, meta, offset}. The node applies up to that index, so that the two states can be compared key
- * by key, saves its own as evidence, fetches the other, and restores it. After any failure it begins again.
+ * by key, saves its own in a dump, fetches the other, and restores it. After any failure it begins again.
  */
 #include "host/replica/replica.h"
-
-#include "raft/snapshot_meta.h"
 
 #include <inttypes.h>
 
@@ -19,30 +17,30 @@
 
 /* ---- the leader ---- */
 
-void repair_lend(struct host *host, const struct raft_id *to, struct slice note)
+void repair_serve(struct host *host, const struct raft_id *to, struct slice note)
 {
     struct divergence *divergence = host->divergence;
-    raft_index least = note_number(note, "least"), index = host->snapshots->index;
+    raft_index min = note_number(note, "min_index"), index = host->snapshots->index;
     uint64_t offset = note_number(note, "offset");
     if (host->role != RAFT_LEADER || !state_trusted(host) || host->stop.stage != STOP_NONE) return;
-    if (index < least) {
-        divergence->loan.least = least;
+    if (index < min) {
+        divergence->serving.min_index = min;
         raft_status(host->raft, &host->status);
         /* A restore prevents snapshots. If its operator has gone, it ends only when an entry advances the time. */
         bool held_up = host->staged->id != 0 && host->apply->applied == host->status.last_index;
-        if (host->status.last_index < least || held_up) propose_one(host, RAFT_NOOP, slice_text(""));
+        if (host->status.last_index < min || held_up) propose_one(host, RAFT_NOOP, slice_text(""));
         return;
     }
-    divergence->loan.until_us = host->now_us + timeouts_us(host, 2);
-    if (divergence->loan.reading || !divergence_allows_send(host, index)) return;
-    divergence->loan.reading = true;
-    divergence->loan.to = *to;
-    divergence->loan.index = index;
-    divergence->loan.offset = offset < host->snapshots->size ? offset : 0;
+    divergence->serving.until_us = host->now_us + timeouts_us(host, 2);
+    if (divergence->serving.reading || !divergence_allows_send(host, index)) return;
+    divergence->serving.reading = true;
+    divergence->serving.to = *to;
+    divergence->serving.index = index;
+    divergence->serving.offset = offset < host->snapshots->size ? offset : 0;
     struct host_snapshot_job job = {.kind = HOST_SNAPSHOT_READ,
-                                    .token = LEND_TOKEN,
+                                    .token = REPAIR_TOKEN,
                                     .meta = {.index = index},
-                                    .offset = divergence->loan.offset,
+                                    .offset = divergence->serving.offset,
                                     .max_bytes = host->settings.snapshot_chunk_bytes};
     host->ports.snapshot(host->ports.context, &job);
 }
@@ -50,13 +48,13 @@ void repair_lend(struct host *host, const struct raft_id *to, struct slice note)
 void repair_read(struct host *host, const struct host_snapshot_report *report)
 {
     struct divergence *divergence = host->divergence;
-    divergence->loan.reading = false;
-    if (report->code != ERROR_OK || divergence->loan.index != host->snapshots->index || !state_trusted(host)) return;
-    struct mp_map note = note_begin(host);
+    divergence->serving.reading = false;
+    if (report->code != ERROR_OK || divergence->serving.index != host->snapshots->index || !state_trusted(host)) return;
+    struct mp_map note = scratch_map(host);
     mp_write_string(mp_put(&note, "bytes"), report->bytes.bytes);
     mp_write_string(mp_put(&note, "meta"), buffer_slice(&host->snapshots->newest));
-    mp_put_u64(&note, "offset", divergence->loan.offset);
-    note_send(host, &divergence->loan.to);
+    mp_put_u64(&note, "offset", divergence->serving.offset);
+    note_send(host, &divergence->serving.to);
 }
 
 /* ---- the node that is repaired ---- */
@@ -74,8 +72,8 @@ static void begin(struct host *host)
     struct divergence *divergence = host->divergence;
     const struct snapshots *snapshots = host->snapshots;
     raft_index newest = snapshots->index > snapshots->meta.index ? snapshots->index : snapshots->meta.index;
-    divergence->hold = host->apply->applied + midway(host);
-    if (divergence->hold <= newest) divergence->hold = newest + 1;
+    divergence->apply_limit = host->apply->applied + half_applied(host);
+    if (divergence->apply_limit <= newest) divergence->apply_limit = newest + 1;
     divergence->source = host->leader;
     divergence->offset = 0;
     advance(host, REPAIR_ASKING);
@@ -86,7 +84,7 @@ void repair_end(struct host *host)
     struct divergence *divergence = host->divergence;
     if (divergence->stage == REPAIR_NONE) return;
     divergence->stage = REPAIR_NONE;
-    divergence->hold = UINT64_MAX;
+    divergence->apply_limit = UINT64_MAX;
     divergence->again_us = host->now_us + timeouts_us(host, 1);
     buffer_deinit(&divergence->ours);
     buffer_deinit(&divergence->theirs);
@@ -95,8 +93,8 @@ void repair_end(struct host *host)
 static void ask(struct host *host)
 {
     struct divergence *divergence = host->divergence;
-    struct mp_map note = note_begin(host);
-    mp_put_u64(&note, "least", divergence->hold);
+    struct mp_map note = scratch_map(host);
+    mp_put_u64(&note, "min_index", divergence->apply_limit);
     mp_put_u64(&note, "offset", divergence->offset);
     note_send(host, &divergence->source);
     divergence->again_us = retry_at(host) + (host->now_us - divergence->moved_us) / 8;
@@ -107,7 +105,7 @@ bool repair_turn(struct host *host)
     struct divergence *divergence = host->divergence;
     bool led = host->role == RAFT_FOLLOWER && !raft_id_none(&host->leader) && host->stop.stage == STOP_NONE;
     if (divergence->stage == REPAIR_NONE) {
-        if (!led || !snapshots_rest(host) || host->now_us < divergence->again_us) return false;
+        if (!led || !snapshots_idle(host) || host->now_us < divergence->again_us) return false;
         begin(host);
     }
     if (host->snapshots->stage == SNAPSHOT_FINISHING) return false;
@@ -116,7 +114,7 @@ bool repair_turn(struct host *host)
         snapshot_abandon(host);
         return true;
     }
-    if (divergence->stage == REPAIR_REACHING && host->apply->applied == divergence->hold) {
+    if (divergence->stage == REPAIR_REACHING && host->apply->applied == divergence->apply_limit) {
         snapshot_open(host);
         advance(host, REPAIR_SAVING);
     }
@@ -124,31 +122,32 @@ bool repair_turn(struct host *host)
         divergence->moved_us = host->now_us;
         if (!snapshot_encode(host, &divergence->ours)) advance(host, REPAIR_FETCHING);
     }
-    if (host->now_us >= divergence->again_us && snapshot_has_room(host)) ask(host); /* this also keeps the loan */
+    /* also keeps the leader from replacing its snapshot */
+    if (host->now_us >= divergence->again_us && snapshot_may_write(host)) ask(host);
     return divergence->stage == REPAIR_SAVING;
 }
 
-static void testify(struct host *host)
+static void record_difference(struct host *host)
 {
     struct divergence *divergence = host->divergence;
     struct host_difference found;
     if (difference_find(buffer_slice(&divergence->ours), buffer_slice(&divergence->theirs), &found)) {
         host_log(host, LOG_LEVEL_ERROR, "the state diverged %s: after entry %" PRIu64 ", %s is %s here and %s on %s",
-                 divergence->told.cause, divergence->hold, found.key, found.ours, found.theirs,
+                 divergence->report.cause, divergence->apply_limit, found.key, found.ours, found.theirs,
                  divergence->source.text);
-        if (!divergence->redact_state) divergence->told.difference = found;
+        if (!divergence->redact_state) divergence->report.difference = found;
     } else {
         host_log(host, LOG_LEVEL_WARN, "the key that differed is not known: %s",
                  divergence->theirs.size > 0 ? "it has the right value again" : "the state is too large to search");
     }
-    struct host_divergence_dump evidence = {host->snapshots->meta,  host->identity.cluster,
-                                            host->system->clock_ms, host->system->app_hash,
-                                            &divergence->ours,      buffer_slice(&divergence->commands)};
-    evidence.meta.size = divergence->ours.size;
-    if (host->ports.dump_divergence != NULL) host->ports.dump_divergence(host->ports.context, &evidence);
+    struct host_divergence_dump dump = {host->snapshots->meta,  host->identity.cluster,
+                                        host->system->clock_ms, host->system->app_hash,
+                                        &divergence->ours,      buffer_slice(&divergence->commands)};
+    dump.meta.size = divergence->ours.size;
+    if (host->ports.dump_divergence != NULL) host->ports.dump_divergence(host->ports.context, &dump);
 }
 
-void repair_hear(struct host *host, const struct raft_id *from, struct slice note)
+void repair_on_note(struct host *host, const struct raft_id *from, struct slice note)
 {
     struct divergence *divergence = host->divergence;
     struct raft_snapshot_meta meta;
@@ -156,11 +155,11 @@ void repair_hear(struct host *host, const struct raft_id *from, struct slice not
     if (!raft_id_equal(from, &divergence->source) || !mp_get_string(note, "bytes", &bytes) ||
         !mp_get_string(note, "meta", &encoded) || raft_snapshot_meta_decode(encoded, &meta, NULL) != ERROR_OK)
         return;
-    if (meta.index < divergence->hold || host->snapshots->stage == SNAPSHOT_FINISHING) return;
+    if (meta.index < divergence->apply_limit || host->snapshots->stage == SNAPSHOT_FINISHING) return;
     meta.configuration = (struct slice){0};
     if (divergence->stage == REPAIR_ASKING) {
         divergence->meta = meta;
-        divergence->hold = meta.index;
+        divergence->apply_limit = meta.index;
         advance(host, REPAIR_REACHING);
     }
     if (divergence->stage != REPAIR_FETCHING) return;
@@ -172,16 +171,16 @@ void repair_hear(struct host *host, const struct raft_id *from, struct slice not
     if (meta.size <= COMPARED_BYTES) buffer_append_slice(&divergence->theirs, bytes);
     divergence->offset += bytes.size;
     advance(host, REPAIR_FETCHING);
-    if (divergence->offset == meta.size) testify(host);
+    if (divergence->offset == meta.size) record_difference(host);
     snapshot_store(host, bytes, divergence->offset == meta.size ? &meta : NULL);
 }
 
 void repair_stored(struct host *host)
 {
     struct divergence *divergence = host->divergence;
-    divergence->mended = divergence->hold;
+    divergence->repaired_index = divergence->apply_limit;
     repair_end(host);
     restore_begin(host, &host->snapshots->meta);
-    divergence->told.repairs++;
+    divergence->report.repairs++;
     divergence_set_consistency(host, HOST_REPAIRED);
 }

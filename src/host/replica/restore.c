@@ -2,7 +2,7 @@
  * Restoring a snapshot. Its bytes are three canonical trees in a row, each as state_encode writes it:
  *
  *   the system tree   system.h, completed by system_seal; the meta has its hash (system_hash)
- *   the sessions      sessions_bytes.c; the system tree has their hash
+ *   the sessions      sessions.c; the system tree has their hash
  *   the app's state   the meta has its hash (state_hash); missing if the app did not load
  *
  * The next piece is read from the disk while one is processed. Meanwhile the core works and the log grows, but
@@ -21,7 +21,7 @@ static void ask(struct host *host)
     struct host_snapshot_job job = {
         .kind = HOST_SNAPSHOT_READ,
         .token = restore->token,
-        .meta = {.index = restore->index},
+        .meta = {.index = restore->meta.index},
         .offset = restore->offset,
         .max_bytes = PIECE_BYTES,
     };
@@ -34,49 +34,40 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
 {
     struct restore *restore = host->restore;
     struct apply *apply = host->apply;
-    assert(meta->index > 0 && (meta->index >= apply->committed || meta->index == host->divergence->mended));
-    restore_deinit(host);
+    assert(meta->index > 0 && (meta->index >= apply->committed || meta->index == host->divergence->repaired_index));
+    state_restore_free(restore->intake.tree);
     deploy_abandon(host);
     timers_end(host);
     apply->timers.due_ms = MACHINE_NEVER;
-    restore_drop(host); /* the log after the snapshot has it from its beginning */
+    restore_drop(host); /* a staged restore is wholly in the log after the snapshot */
     *restore = (struct restore){
         .stage = RESTORE_SYSTEM,
         .token = APPLY_TOKEN | ++apply->tokens,
-        .index = meta->index,
-        .term = meta->term,
-        .chain = meta->chain,
-        .state_hash = meta->state_hash,
-        .size = meta->size,
+        .meta = *meta,
         .intake = {.hash = meta->system_hash, .tree = state_restore_begin()},
     };
     host->snapshots->index = meta->index;
     host->snapshots->size = meta->size;
     host->snapshots->log_bytes = 0;
-    backup_noted(host, meta);
-    host->divergence->round = 0; /* that question is about the former state */
+    buffer_clear(&host->snapshots->newest);
+    raft_snapshot_meta_encode(meta, &host->snapshots->newest);
+    host->divergence->round = 0; /* that question is about the previous state */
     apply->app_loaded = false;
     host->app_error.code = ERROR_OK;
     apply->term = 0;
-    apply->token = 0; /* ignores a pending read of the former log */
+    apply->token = 0; /* ignores a pending read of the previous log */
     if (apply->committed < meta->index) apply->committed = meta->index;
-    apply_forget(host);
+    apply_release(host->apply, UINT64_MAX);
     system_deinit(host->system);
     system_init(host->system);
     ask(host);
-}
-
-void restore_deinit(struct host *host)
-{
-    state_restore_free(host->restore->intake.tree);
-    host->restore->intake.tree = NULL;
 }
 
 /* A machine that cannot load the app means that the bytes are damaged; without memory the error stays as it is. */
 static void failed(struct host *host, const struct error *error)
 {
     enum error_code code = error->code == ERROR_SCRIPT ? ERROR_CORRUPT : error->code;
-    host_fail(host, code, "the snapshot at index %" PRIu64 " cannot be restored: %s", host->restore->index,
+    host_fail(host, code, "the snapshot at index %" PRIu64 " cannot be restored: %s", host->restore->meta.index,
               error->text);
 }
 
@@ -95,7 +86,7 @@ static enum error_code begin_state(struct host *host, struct error *error)
                                        system_bundle(host->system), error);
 }
 
-/* Takes the bytes of one tree at most. */
+/* Takes bytes up to the end of the current tree. */
 static enum error_code feed_tree(struct host *host, struct slice bytes, size_t *used, struct error *error)
 {
     struct restore *restore = host->restore;
@@ -114,7 +105,7 @@ static enum error_code end_state(struct host *host, struct error *error)
     struct restore *restore = host->restore;
     if (restore->stage != RESTORE_STATE) return error_set(error, ERROR_CORRUPT, "it ends in the middle");
     if (restore->no_app) return ERROR_OK;
-    return host->machine.restore_finish(host->machine.context, &host->system->entry, restore->state_hash, error);
+    return host->machine.restore_finish(host->machine.context, &host->system->entry, restore->meta.state_hash, error);
 }
 
 /* Commands proposed here at an index within the snapshot may have been done: the snapshot does not tell. */
@@ -132,19 +123,19 @@ static void restored(struct host *host)
     struct restore *restore = host->restore;
     struct apply *apply = host->apply;
     restore->stage = RESTORE_NONE;
-    apply->applied = apply->reported = restore->index;
-    apply->term = restore->term;
-    host->divergence->first = restore->index;
-    hash_keep(host->divergence, restore->index, restore->state_hash);
-    apply->log_chain = restore->chain;
+    apply->applied = apply->reported = restore->meta.index;
+    apply->term = restore->meta.term;
+    host->divergence->first = restore->meta.index;
+    hash_keep(host->divergence, restore->meta.index, restore->meta.state_hash);
+    apply->log_chain = restore->meta.chain;
     host->snapshots->newest_app = host->system->app_hash;
     host->snapshots->newest_ms = host->system->clock_ms;
     host->route_again = true;
-    host_log(host, LOG_LEVEL_INFO, "starts from the snapshot at index %" PRIu64, restore->index);
-    skip_passed(host, restore->index); /* if this node had halted, the others have applied or skipped that entry */
-    settle_waiters(host, restore->index);
+    host_log(host, LOG_LEVEL_INFO, "starts from the snapshot at index %" PRIu64, restore->meta.index);
+    skip_passed(host, restore->meta.index); /* if this node had halted, the others have applied or skipped that entry */
+    settle_waiters(host, restore->meta.index);
     if (!restore->no_app) app_runs(host);
-    timers_look(host);
+    timers_update(host);
 }
 
 static void feed(struct host *host, struct slice bytes)
@@ -159,7 +150,7 @@ static void feed(struct host *host, struct slice bytes)
             code = error_set(&error, ERROR_CORRUPT, "there are bytes after it");
         bytes = slice_of(bytes.data + used, bytes.size - used);
     }
-    bool over = code == ERROR_OK && restore->offset == restore->size;
+    bool over = code == ERROR_OK && restore->offset == restore->meta.size;
     if (over) code = end_state(host, &error);
     if (code != ERROR_OK)
         failed(host, &error);
@@ -173,12 +164,12 @@ void restore_read(struct host *host, const struct host_snapshot_report *report)
     struct error error;
     if (restore->stage == RESTORE_NONE || report->token != restore->token) return;
     struct slice bytes = report->bytes.bytes;
-    if (report->code != ERROR_OK || bytes.size == 0 || bytes.size > restore->size - restore->offset) {
-        error_set(&error, ERROR_CORRUPT, "it is not all there");
+    if (report->code != ERROR_OK || bytes.size == 0 || bytes.size > restore->meta.size - restore->offset) {
+        error_set(&error, ERROR_CORRUPT, "its file is incomplete");
         failed(host, &error);
         return;
     }
     restore->offset += bytes.size;
-    if (restore->offset < restore->size) ask(host);
+    if (restore->offset < restore->meta.size) ask(host);
     feed(host, bytes);
 }

@@ -24,9 +24,7 @@
  */
 #include "host/replica/replica.h"
 
-#include "base/msgpack/mp.h"
 #include "host/replica/offsets.h"
-#include "raft/snapshot_meta.h"
 
 #include <inttypes.h>
 
@@ -98,7 +96,6 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
 {
     struct payload payload;
     struct raft_snapshot_meta meta;
-    struct buffer bytes = {0};
     struct error error;
     enum error_code code = ERROR_OK;
     if (!read_payload(arguments, &payload)) {
@@ -110,12 +107,11 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
         if (code == ERROR_CORRUPT) error.code = code = ERROR_BAD_REQUEST;
     }
     if (code == ERROR_OK) {
-        write_payload(&payload, &bytes);
-        propose_for(host, waiter, RAFT_RESTORE, buffer_slice(&bytes));
+        write_payload(&payload, scratch_clear(host));
+        propose_for(host, waiter, RAFT_RESTORE, buffer_slice(&host->scratch));
     } else {
         answer_error(host, waiter, code, error.text);
     }
-    buffer_deinit(&bytes);
 }
 
 /* ---- ending a restore ---- */
@@ -123,7 +119,8 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
 /* Frees replaced state in slices, because freeing millions of items takes longer than a leader may be silent. */
 bool restore_sweep(struct host *host)
 {
-    return host->apply->sweeps = host->machine.stage_sweep(host->machine.context);
+    if (host->apply->sweeps) host->apply->sweeps = host->machine.stage_sweep(host->machine.context);
+    return host->apply->sweeps;
 }
 
 void restore_drop(struct host *host)
@@ -150,13 +147,13 @@ static enum error_code give_up(struct host *host, const struct error *why)
 static enum error_code unknown_restore(struct host *host)
 {
     return apply_refuse(host, ERROR_NOT_FOUND,
-                        "no such restore is under way: it was given up, or too long nothing has come of "
-                        "it. Nothing has changed: begin again");
+                        "no such restore is under way: it was given up, or no data has arrived for too "
+                        "long. Nothing has changed: begin again");
 }
 
 /* ---- receiving data ---- */
 
-/* The settings under which the app will run. */
+/* Returns the settings under which the restored app will run. */
 static struct settings coming_settings(const struct host *host)
 {
     if (!host->system->initialised) return host->staged->intake.restored.settings;
@@ -165,7 +162,7 @@ static struct settings coming_settings(const struct host *host)
     return settings;
 }
 
-/* Settings that are not used may be unknown here. */
+/* A cluster with an app ignores the settings of the backup, so they may be unknown here. */
 static enum error_code feed_system(struct host *host, struct slice bytes, size_t *used, struct error *error)
 {
     struct staged *staged = host->staged;
@@ -191,7 +188,7 @@ static enum error_code feed(struct host *host, struct slice bytes, struct error 
         if (staged->intake.tree == NULL) {
             code = host->machine.stage_feed(host->machine.context, bytes, &used, error);
             if (code == ERROR_OK && used == 0)
-                code = error_set(error, ERROR_CORRUPT, "there are bytes behind its last tree");
+                code = error_set(error, ERROR_CORRUPT, "there are bytes after its last tree");
         } else {
             code = feed_system(host, bytes, &used, error);
         }
@@ -202,11 +199,12 @@ static enum error_code feed(struct host *host, struct slice bytes, struct error 
 
 /* ---- commit ---- */
 
-/* The stamps of the commit, with the time and the fence offset that hold from there on. */
+/* Returns the stamps of the commit, with the time and the fence offset that hold from there on. */
 static struct machine_entry commit_stamps(const struct host *host, const struct raft_entry *entry)
 {
     const struct staged *staged = host->staged;
-    const struct history_end end = {staged->system.fence_offset, staged->index, staged->term, staged->system.clock_ms};
+    const struct history_end end = {staged->system.fence_offset, staged->meta.index, staged->meta.term,
+                                    staged->system.clock_ms};
     struct machine_entry stamps = stamps_of(host, entry);
     if (end.time_ms > stamps.time_ms) stamps.time_ms = end.time_ms;
     const struct history_end own = {stamps.fence_offset, entry->index, entry->term, stamps.time_ms};
@@ -226,8 +224,8 @@ static void take_over(struct host *host, const struct raft_entry *entry, const s
     host->system->clock_ms = stamps->time_ms;
     system_replace(host->system, &staged->system, stamps, staged->id);
     host_log(host, LOG_LEVEL_WARN,
-             "the state of index %" PRIu64 " of cluster %016" PRIx64 " is restored at index %" PRIu64, staged->index,
-             staged->cluster, entry->index);
+             "the state of index %" PRIu64 " of cluster %016" PRIx64 " is restored at index %" PRIu64,
+             staged->meta.index, staged->cluster, entry->index);
     restore_drop(host);
     host->apply->sweeps = host->machine.stage_sweep != NULL;
     app_runs(host);
@@ -238,13 +236,13 @@ static enum error_code apply_commit(struct host *host, const struct raft_entry *
     struct staged *staged = host->staged;
     struct system *system = host->system;
     struct error error = {0};
-    if (payload->id != 0 && payload->id == system->restored_id) { /* repeated: it is done already */
+    if (payload->id != 0 && payload->id == system->restored_id) { /* a repeated commit */
         return apply_done(host, "index", system->restored_index);
     }
     if (staged->id == 0 || staged->id != payload->id) return unknown_restore(host);
-    if (staged->offset != staged->size)
+    if (staged->offset != staged->meta.size)
         return apply_refuse(host, ERROR_CONFLICT, "only %" PRIu64 " of its %" PRIu64 " bytes are there", staged->offset,
-                            staged->size);
+                            staged->meta.size);
     if (staged->intake.tree != NULL) {
         error_set(&error, ERROR_CORRUPT, "it ends in the middle");
         return give_up(host, &error);
@@ -257,7 +255,7 @@ static enum error_code apply_commit(struct host *host, const struct raft_entry *
     const struct machine_entry stamps = commit_stamps(host, entry);
     enum error_code code =
         host->machine.stage_take(host->machine.context, &settings, &staged->intake.restored.init,
-                                 system_bundle(&staged->system), &stamps, staged->state_hash, &error);
+                                 system_bundle(&staged->system), &stamps, staged->meta.state_hash, &error);
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     if (code != ERROR_OK) return give_up(host, &error);
     take_over(host, entry, &stamps);
@@ -278,7 +276,7 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
         return apply_refuse(host, ERROR_CONFLICT,
                             "another restore is under way, begun at index %" PRIu64 ", with %" PRIu64 " of %" PRIu64
                             " bytes: wait until it is done, or give it up with `moonclave restore --abort`",
-                            staged->id, staged->offset, staged->size);
+                            staged->id, staged->offset, staged->meta.size);
     enum error_code code = raft_snapshot_meta_decode(payload->bytes, &meta, &error);
     if (code == ERROR_VERSION) { /* the leader that proposed it knew the format */
         host_fatal(host, &error);
@@ -290,11 +288,9 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
         .nonce = payload->id,
         .active_ms = host->system->clock_ms,
         .cluster = payload->number,
-        .index = meta.index,
-        .term = meta.term,
+        .meta = meta,
         .change = payload->change,
-        .size = meta.size,
-        .state_hash = meta.state_hash,
+
         .intake = {.hash = meta.system_hash, .tree = state_restore_begin()},
     };
     system_init(&staged->system);
@@ -318,8 +314,8 @@ static enum error_code apply_chunk(struct host *host, const struct payload *payl
     uint64_t had = staged->offset - payload->number;
     bytes = had < bytes.size ? slice_of(bytes.data + had, bytes.size - (size_t)had) : slice_of(NULL, 0);
     enum error_code code = ERROR_OK;
-    if (bytes.size > staged->size - staged->offset)
-        code = error_set(&error, ERROR_CORRUPT, "there are bytes behind its end");
+    if (bytes.size > staged->meta.size - staged->offset)
+        code = error_set(&error, ERROR_CORRUPT, "there are bytes after its end");
     if (code == ERROR_OK) code = feed(host, bytes, &error);
     if (code == ERROR_INTERNAL) machine_failed(host, host->apply->applied + 1);
     if (code == ERROR_VERSION) host_fatal(host, &error); /* other nodes may know the format */
@@ -338,7 +334,7 @@ static enum error_code apply_abort(struct host *host, const struct payload *payl
     return apply_done(host, "id", id);
 }
 
-enum error_code restore_apply(struct host *host, const struct raft_entry *entry)
+enum error_code apply_restore(struct host *host, const struct raft_entry *entry)
 {
     struct payload payload;
     if (!read_payload(entry->payload.bytes, &payload)) return apply_unknown(host, entry);
@@ -352,7 +348,6 @@ enum error_code restore_apply(struct host *host, const struct raft_entry *entry)
     return ERROR_INTERNAL;
 }
 
-/* Called before each entry, after the time has advanced. */
 void restore_expire(struct host *host)
 {
     struct staged *staged = host->staged;

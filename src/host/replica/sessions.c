@@ -2,6 +2,7 @@
  * expires next is always first in a list. */
 #include "host/replica/sessions.h"
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -11,6 +12,7 @@
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #define GAP_PARTS 16 /* a gap between entries ages keys by at most this part of idempotency_timeout_ms */
@@ -20,7 +22,15 @@ static void put(struct sessions *sessions, struct state_table *table, struct sta
 {
     bool fits = state_put(sessions->tree, table, key, value);
     assert(fits); /* four levels deep */
-    (void)fits;
+}
+
+/* Puts a value in a transaction of its own. */
+static void put_alone(struct sessions *sessions, struct state_table *table, struct state_key key,
+                      struct state_value value)
+{
+    state_begin(sessions->tree);
+    put(sessions, table, key, value);
+    state_commit(sessions->tree);
 }
 
 /* Replies with an error whose text is the same on every node. */
@@ -52,7 +62,7 @@ void sessions_deinit(struct sessions *sessions)
 {
     state_free(sessions->tree);
     memory_free(sessions->slots);
-    memory_free(sessions->key_places);
+    memory_free(sessions->key_ages);
     memset(sessions, 0, sizeof *sessions);
 }
 
@@ -65,31 +75,62 @@ uint64_t sessions_hash(const struct sessions *sessions)
     return hash_bytes(bytes, sizeof bytes);
 }
 
+/* ---- kept replies ---- */
+
+/* A kept reply is a string of these fields, in their order. */
+#define KEPT_HEAD 26
+struct kept {
+    uint64_t command_hash; /* of the command's bytes, and of the request that it came from */
+    uint64_t inputs_hash;  /* from its provenance */
+    uint64_t age_ms;       /* of a key; 0 in a session */
+    enum error_code code;
+    struct slice reply;
+};
+
+static void kept_write(const struct kept *kept, struct buffer *out)
+{
+    uint8_t head[KEPT_HEAD];
+    put_u64(head, kept->command_hash);
+    put_u64(head + 8, kept->inputs_hash);
+    put_u64(head + 16, kept->age_ms);
+    put_u16(head + 24, (uint16_t)kept->code);
+    buffer_append(out, head, sizeof head);
+    buffer_append_slice(out, kept->reply);
+}
+
+static bool kept_read(struct slice bytes, struct kept *kept)
+{
+    if (bytes.size < KEPT_HEAD || !error_from_number(get_u16(bytes.data + 24), &kept->code)) return false;
+    kept->command_hash = get_u64(bytes.data);
+    kept->inputs_hash = get_u64(bytes.data + 8);
+    kept->age_ms = get_u64(bytes.data + 16);
+    kept->reply = slice_of(bytes.data + KEPT_HEAD, bytes.size - KEPT_HEAD);
+    return true;
+}
+
 /* ---- keys, oldest first ---- */
 
-void sessions_attach_key(struct sessions *sessions, const uint8_t *name, uint64_t age_ms, size_t reply_size)
+static void sessions_attach_key(struct sessions *sessions, const uint8_t *name, uint64_t age_ms, size_t reply_size)
 {
     if (sessions->key_at > sessions->key_capacity / 2) {
-        memmove(sessions->key_places, sessions->key_places + sessions->key_at,
-                sessions->key_count * sizeof *sessions->key_places);
+        memmove(sessions->key_ages, sessions->key_ages + sessions->key_at,
+                sessions->key_count * sizeof *sessions->key_ages);
         sessions->key_at = 0;
     }
     size_t at = sessions->key_at + sessions->key_count++;
-    sessions->key_places = memory_grow(sessions->key_places, at, &sessions->key_capacity, sizeof *sessions->key_places);
-    memcpy(sessions->key_places[at].name, name, KEY_NAME_SIZE);
-    sessions->key_places[at].age_ms = age_ms;
+    sessions->key_ages = memory_grow(sessions->key_ages, at, &sessions->key_capacity, sizeof *sessions->key_ages);
+    memcpy(sessions->key_ages[at].name, name, KEY_NAME_SIZE);
+    sessions->key_ages[at].age_ms = age_ms;
     sessions->key_bytes += KEY_COST + reply_size;
 }
 
 static void forget_oldest_key(struct sessions *sessions)
 {
-    struct state_key key = state_key_string(slice_of(sessions->key_places[sessions->key_at].name, KEY_NAME_SIZE));
+    struct state_key key = state_key_string(slice_of(sessions->key_ages[sessions->key_at].name, KEY_NAME_SIZE));
     struct state_value value = state_get(sessions->keys, key);
     assert(value.type == STATE_STRING);
     sessions->key_bytes -= KEY_COST + value.string.size - KEPT_HEAD;
-    state_begin(sessions->tree);
-    put(sessions, sessions->keys, key, state_nil());
-    state_commit(sessions->tree);
+    put_alone(sessions, sessions->keys, key, state_nil());
     sessions->key_at++;
     sessions->key_count--;
 }
@@ -102,7 +143,7 @@ static struct session *find(const struct sessions *sessions, uint64_t id)
     return table != NULL ? &sessions->slots[state_table_tag(table) - 1] : NULL;
 }
 
-/* The session that the entry names. Null: it is not open, or has another owner. */
+/* Returns the session that the entry names, or null if it is not open or has another owner. */
 static struct session *find_own(const struct sessions *sessions, const struct raft_entry *entry)
 {
     struct session *session = find(sessions, entry->session);
@@ -143,12 +184,10 @@ static void touch(struct sessions *sessions, struct session *session)
     unlink_session(sessions, session);
     session->active_ms = sessions->clock_ms;
     link_newest(sessions, session);
-    state_begin(sessions->tree);
-    put(sessions, session->table, state_key_text("active"), state_integer((int64_t)session->active_ms));
-    state_commit(sessions->tree);
+    put_alone(sessions, session->table, state_key_text("active"), state_integer((int64_t)session->active_ms));
 }
 
-/* Finds and renews the entry's session. Null: its owner has no such session, and the reply says so. */
+/* Finds and renews the entry's session. If its owner has no such session, writes the refusal and returns null. */
 static struct session *use(struct sessions *sessions, const struct raft_entry *entry, enum error_code *code,
                            struct buffer *reply)
 {
@@ -163,7 +202,7 @@ static struct session *use(struct sessions *sessions, const struct raft_entry *e
     return session;
 }
 
-/* The bytes of the replies up to and including `floor`. */
+/* Returns the bytes of the replies up to and including `floor`. */
 static size_t bytes_below(const struct session *session, uint64_t floor)
 {
     struct state_key last = state_key_integer((int64_t)floor), key;
@@ -177,7 +216,7 @@ static size_t bytes_below(const struct session *session, uint64_t floor)
 
 /* Takes a slot for a session whose table is in the tree, and reads owner, floor and replies from there. The caller
  * sets active_ms, and adds sessions in that order. */
-struct session *sessions_attach(struct sessions *sessions, uint64_t id, struct state_table *table)
+static struct session *sessions_attach(struct sessions *sessions, uint64_t id, struct state_table *table)
 {
     uint32_t slot = sessions->free;
     if (slot != 0) {
@@ -212,14 +251,12 @@ static void close_session(struct sessions *sessions, struct session *session)
     unlink_session(sessions, session);
     sessions->count--;
     sessions->bytes -= session->bytes;
-    state_begin(sessions->tree);
-    put(sessions, sessions->open, state_key_integer((int64_t)session->id), state_nil());
-    state_commit(sessions->tree);
+    put_alone(sessions, sessions->open, state_key_integer((int64_t)session->id), state_nil());
     *session = (struct session){.next = sessions->free};
     sessions->free = slot;
 }
 
-/* Within a transaction. */
+/* Drops the replies up to `floor`. A transaction must be open. */
 static void raise_floor(struct sessions *sessions, struct session *session, uint64_t floor)
 {
     if (floor <= session->floor) return;
@@ -240,9 +277,9 @@ static void raise_floor(struct sessions *sessions, struct session *session, uint
 void sessions_advance(struct sessions *sessions, const struct settings *settings, uint64_t clock_ms)
 {
     uint64_t passed = clock_ms > sessions->clock_ms ? clock_ms - sessions->clock_ms : 0;
-    uint64_t most = settings->idempotency_timeout_ms / GAP_PARTS;
+    uint64_t max = settings->idempotency_timeout_ms / GAP_PARTS;
     sessions->clock_ms += passed;
-    sessions->age_ms += passed < most ? passed : most;
+    sessions->age_ms += passed < max ? passed : max;
     while (sessions->oldest != 0) {
         struct session *session = &sessions->slots[sessions->oldest - 1];
         uint64_t idle_ms = sessions->clock_ms - session->active_ms;
@@ -250,7 +287,7 @@ void sessions_advance(struct sessions *sessions, const struct settings *settings
         close_session(sessions, session);
     }
     while (sessions->key_count > 0) {
-        uint64_t kept_ms = sessions->key_places[sessions->key_at].age_ms;
+        uint64_t kept_ms = sessions->key_ages[sessions->key_at].age_ms;
         if (sessions->age_ms - kept_ms < settings->idempotency_timeout_ms) break;
         forget_oldest_key(sessions);
     }
@@ -301,7 +338,6 @@ static bool replay(const struct raft_entry *entry, struct slice bytes, enum erro
     struct kept kept;
     bool valid = kept_read(bytes, &kept);
     assert(valid);
-    (void)valid;
     if (!is_retry(entry, &kept)) return refuse_reuse(entry, code, reply);
     *code = kept.code;
     buffer_append_slice(reply, kept.reply);
@@ -474,4 +510,155 @@ enum error_code sessions_apply(struct sessions *sessions, const struct settings 
         if (session != NULL) close_session(sessions, session);
     }
     return code;
+}
+
+/* ---- snapshots: a canonical msgpack map {age_ms, clock_ms, keys, open, version} ---- */
+
+/* A session or key that was read, to be sorted by age. */
+struct found {
+    uint64_t time_ms;
+    uint64_t id;
+    struct state_table *table;
+    uint8_t name[KEY_NAME_SIZE];
+    size_t reply_size;
+};
+
+/* The numbers are in the tree only while the snapshot begins. */
+struct state_snapshot *sessions_snapshot(struct sessions *sessions)
+{
+    static const char *const names[] = {"age_ms", "clock_ms", "version"};
+    const uint64_t values[] = {sessions->age_ms, sessions->clock_ms, FORMAT_LEVEL};
+    struct state_table *root = state_root(sessions->tree);
+    state_begin(sessions->tree);
+    for (size_t i = 0; i < 3; i++) put(sessions, root, state_key_text(names[i]), state_integer((int64_t)values[i]));
+    state_commit(sessions->tree);
+    struct state_snapshot *snapshot = state_snapshot_begin(sessions->tree);
+    for (size_t i = 0; i < 3; i++) put_alone(sessions, root, state_key_text(names[i]), state_nil());
+    return snapshot;
+}
+
+static enum error_code corrupt(struct sessions *sessions, struct error *error)
+{
+    sessions_deinit(sessions);
+    sessions_init(sessions);
+    return error_set(error, ERROR_CORRUPT, "the sessions are not readable: their bytes are damaged");
+}
+
+static bool take_integer(struct sessions *sessions, const char *key, uint64_t *value)
+{
+    struct state_table *root = state_root(sessions->tree);
+    struct state_value found = state_get(root, state_key_text(key));
+    if (found.type != STATE_INTEGER) return false;
+    *value = (uint64_t)found.integer;
+    put_alone(sessions, root, state_key_text(key), state_nil());
+    return true;
+}
+
+/* Moves the numbers out of the tree, which then has only the two tables. */
+static bool take_root(struct sessions *sessions)
+{
+    struct state_table *root = state_root(sessions->tree);
+    uint64_t version;
+    bool map = state_is_object(root) && state_count(root) == 5;
+
+    bool numbers = map && take_integer(sessions, "age_ms", &sessions->age_ms) &&
+                   take_integer(sessions, "clock_ms", &sessions->clock_ms) &&
+                   take_integer(sessions, "version", &version);
+
+    sessions->keys = state_get_table(root, state_key_text("keys"));
+    sessions->open = state_get_table(root, state_key_text("open"));
+    return numbers && sessions->keys != NULL && sessions->open != NULL;
+}
+
+static bool read_session(const struct sessions *sessions, struct state_key key, struct state_value value,
+                         struct found *found)
+{
+    if (key.is_string || key.integer < 1 || value.type != STATE_TABLE) return false;
+    struct state_table *table = value.table;
+    struct state_value active = state_get(table, state_key_text("active"));
+    struct state_value floor = state_get(table, state_key_text("floor"));
+    struct state_value owner = state_get(table, state_key_text("owner"));
+    struct state_table *replies = state_get_table(table, state_key_text("replies"));
+    if (state_count(table) != 4 || active.type != STATE_INTEGER || floor.type != STATE_INTEGER || floor.integer < 0 ||
+        owner.type != STATE_INTEGER || replies == NULL || (uint64_t)active.integer > sessions->clock_ms)
+        return false;
+    struct state_cursor cursor;
+    struct state_key sequence;
+    struct state_value reply;
+    struct kept kept;
+    state_scan(&cursor, replies, &(struct state_range){0});
+    while (state_scan_next(&cursor, &sequence, &reply)) {
+        if (sequence.is_string || sequence.integer <= floor.integer || reply.type != STATE_STRING ||
+            !kept_read(reply.string, &kept) || kept.age_ms != 0)
+            return false;
+    }
+    *found = (struct found){.time_ms = (uint64_t)active.integer, .id = (uint64_t)key.integer, .table = table};
+    return true;
+}
+
+/* Items of the same age expire with the same entry, so their order does not matter. */
+static int by_time(const void *a, const void *b)
+{
+    const struct found *first = a, *second = b;
+    if (first->time_ms != second->time_ms) return first->time_ms < second->time_ms ? -1 : 1;
+    return first->id < second->id ? -1 : first->id > second->id;
+}
+
+static bool take_open(struct sessions *sessions)
+{
+    struct state_cursor cursor;
+    struct state_key key;
+    struct state_value value;
+    struct found *list = memory_zero((size_t)state_count(sessions->open) + 1, sizeof *list);
+    size_t count = 0;
+    bool valid = true;
+    state_scan(&cursor, sessions->open, &(struct state_range){0});
+    while (valid && state_scan_next(&cursor, &key, &value)) valid = read_session(sessions, key, value, &list[count++]);
+    if (valid) {
+        qsort(list, count, sizeof *list, by_time);
+        for (size_t i = 0; i < count; i++)
+            sessions_attach(sessions, list[i].id, list[i].table)->active_ms = list[i].time_ms;
+    }
+    memory_free(list);
+    return valid;
+}
+
+static bool take_keys(struct sessions *sessions)
+{
+    struct state_cursor cursor;
+    struct state_key key;
+    struct state_value value;
+    struct kept kept;
+    struct found *list = memory_zero((size_t)state_count(sessions->keys) + 1, sizeof *list);
+    size_t count = 0;
+    bool valid = true;
+    state_scan(&cursor, sessions->keys, &(struct state_range){0});
+    while (valid && state_scan_next(&cursor, &key, &value)) {
+        valid = key.is_string && key.string.size == KEY_NAME_SIZE && value.type == STATE_STRING &&
+                kept_read(value.string, &kept) && kept.age_ms <= sessions->age_ms;
+        if (!valid) break;
+        struct found *found = &list[count++];
+        *found = (struct found){.time_ms = kept.age_ms, .id = count, .reply_size = kept.reply.size};
+        memcpy(found->name, key.string.data, KEY_NAME_SIZE);
+    }
+    if (valid) {
+        qsort(list, count, sizeof *list, by_time);
+        for (size_t i = 0; i < count; i++)
+            sessions_attach_key(sessions, list[i].name, list[i].time_ms, list[i].reply_size);
+    }
+    memory_free(list);
+    return valid;
+}
+
+enum error_code sessions_restored(struct sessions *sessions, struct error *error)
+{
+    struct state_value version = state_get(state_root(sessions->tree), state_key_text("version"));
+    assert(sessions->count == 0 && sessions->key_count == 0);
+    if (version.type != STATE_INTEGER) return corrupt(sessions, error);
+    if (version.integer != FORMAT_LEVEL) {
+        corrupt(sessions, error); /* resets the sessions */
+        return format_check((uint64_t)version.integer, "the sessions", error);
+    }
+    if (!take_root(sessions) || !take_open(sessions) || !take_keys(sessions)) return corrupt(sessions, error);
+    return ERROR_OK;
 }

@@ -2,11 +2,11 @@
  * Exactly-once commands: the sessions of clients and the idempotency keys of requests, with the replies that a retry
  * gets. Everything here depends only on the entries applied and the replicated settings.
  *
- * A SESSION entry opens a session, whose id is the entry's index plus a random offset of the cluster (offsets.h).
- * A command with (session, sequence) is run once: the same sequence again gets the first reply and code.
- * The replies of the newest `session_window` sequences are kept, so a client may have that many commands in flight, in
- * any order. An older sequence is refused (FORGOTTEN), because nobody knows whether it was done. A session that is not
- * used for session_timeout_ms of the replicated time expires. Its id is never used again, so later commands with it are
+ * A SESSION entry opens a session, whose id is the entry's index plus a random offset of the cluster (offsets.h). A
+ * command with (session, sequence) is run once: the same sequence again gets the first reply and code. The replies of
+ * the newest `session_window` sequences are kept, so a client may have that many commands in flight, in any order. An
+ * older sequence is refused (SEQUENCE_TOO_OLD), because nobody knows whether it was done. A session that is not used
+ * for session_timeout_ms of the replicated time expires. Its id is never used again, so later commands with it are
  * refused (SESSION_EXPIRED). While no entry is applied, no time passes and nothing expires.
  *
  * Sessions and keys belong to the owner in the entry's provenance (base/types/provenance.h). For any other owner a
@@ -16,7 +16,7 @@
  * as before.
  *
  * A command gets a kept reply if it comes from the same request, and either has the same bytes or was made by a handler
- * from the same inputs (script/api/retries.c). Any other command is refused (REUSED).
+ * from the same inputs (script/api/retries.c). Any other command is refused (IDEMPOTENCY_CONFLICT).
  *
  * A command with RAFT_ENTRY_KEYED has the 128-bit hash of a client's key in (session, sequence). Its reply is kept for
  * at least idempotency_timeout_ms. The age of keys is counted separately: a gap between two entries counts as at most a
@@ -57,9 +57,9 @@ struct session {
     uint32_t previous, next; /* slot + 1, ordered by last use; `next` also links free slots */
 };
 
-struct key_place {
+struct key_age {
     uint8_t name[KEY_NAME_SIZE];
-    uint64_t age_ms; /* sessions->age_ms at that time */
+    uint64_t age_ms; /* sessions->age_ms when the key was stored */
 };
 
 struct sessions {
@@ -73,7 +73,7 @@ struct sessions {
     size_t slot_capacity;
     size_t count, bytes; /* of open sessions */
 
-    struct key_place *key_places; /* from key_at on, oldest first */
+    struct key_age *key_ages; /* from key_at on, oldest first */
     size_t key_at, key_count, key_capacity, key_bytes;
 };
 
@@ -83,8 +83,8 @@ void sessions_deinit(struct sessions *sessions);
 /* Moves the time forward before an entry is applied, and removes what has expired. */
 void sessions_advance(struct sessions *sessions, const struct settings *settings, uint64_t clock_ms);
 
-/* May this COMMAND run? true: run it, then pass its reply to sessions_keep at once. false: *code and what was appended
- * to `reply` are the answer. Always true without session and key. */
+/* Returns true if the COMMAND may run: run it, then pass its reply to sessions_keep at once. Otherwise *code and what
+ * was appended to `reply` are the answer. A command without a session or a key may always run. */
 bool sessions_admit(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
                     enum error_code *code, struct buffer *reply);
 void sessions_keep(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
@@ -98,30 +98,14 @@ enum error_code sessions_apply(struct sessions *sessions, const struct settings 
 /* Closes all sessions; keys stay. */
 void sessions_end_all(struct sessions *sessions);
 
-uint64_t sessions_hash(const struct sessions *sessions); /* of everything replicated; cheap */
+uint64_t sessions_hash(const struct sessions *sessions); /* Hashes everything replicated, cheaply. */
 
-/* Everything as canonical bytes, written in steps (state_snapshot_step) while entries are applied. End it with
+/* Begins a snapshot of all sessions and keys, which state_snapshot_step writes while entries are applied. End it with
  * state_snapshot_end. */
 struct state_snapshot *sessions_snapshot(struct sessions *sessions);
 
-/* Reads them back, after state_restore_finish has filled the tree of a freshly initialised `sessions`. VERSION;
- * CORRUPT: it is freshly initialised again. */
+/* Rebuilds the sessions after state_restore_finish has filled the tree of a fresh `sessions`. Fails with VERSION or
+ * CORRUPT, and then `sessions` is fresh again. */
 enum error_code sessions_restored(struct sessions *sessions, struct error *error);
-
-/* ---- internal: from sessions.c for sessions_bytes.c ---- */
-struct session *sessions_attach(struct sessions *sessions, uint64_t id, struct state_table *table);
-void sessions_attach_key(struct sessions *sessions, const uint8_t *name, uint64_t age_ms, size_t reply_size);
-
-/* A kept reply is a string of these fields, in their order. */
-#define KEPT_HEAD 26
-struct kept {
-    uint64_t command_hash; /* of the command's bytes, and of the request that it came from */
-    uint64_t inputs_hash;  /* from its provenance */
-    uint64_t age_ms;       /* of a key; 0 in a session */
-    enum error_code code;
-    struct slice reply;
-};
-void kept_write(const struct kept *kept, struct buffer *out);
-bool kept_read(struct slice bytes, struct kept *kept); /* false: not a kept reply */
 
 #endif

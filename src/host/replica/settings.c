@@ -13,8 +13,6 @@
  */
 #include "host/replica/replica.h"
 
-#include "base/msgpack/mp.h"
-
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -48,10 +46,9 @@ static void log_changes(struct host *host, const struct settings_change *change,
     }
 }
 
-/* Tells the owner, and the machine if replicated settings have changed. */
-static void tell(struct host *host, bool replicated)
+/* Notifies the owner, and also the machine if replicated settings have changed. */
+static void notify(struct host *host, bool replicated)
 {
-    host->members_us = 0;
     if (replicated) host->apply->epoch++;
     if (replicated && host->machine.configure != NULL) host->machine.configure(host->machine.context, &host->settings);
     if (host->ports.settings != NULL) host->ports.settings(host->ports.context, &host->settings);
@@ -67,7 +64,7 @@ void settings_change_own(struct host *host, const struct settings_change *change
         if (change->named[i] && rows[i].live) host->sources.of[i] = SETTING_CHANGED;
     }
     core_adjust(host);
-    tell(host, false);
+    notify(host, false);
 }
 
 /* ---- replicated settings ---- */
@@ -78,7 +75,7 @@ static void warn_of_own(struct host *host, const struct error *error)
 }
 
 /* The replies are the same on every node, because they are part of the chain. */
-enum error_code settings_applied(struct host *host, const struct raft_entry *entry)
+enum error_code apply_settings(struct host *host, const struct raft_entry *entry)
 {
     struct settings_change change;
     struct settings after = host->settings;
@@ -107,16 +104,16 @@ void settings_change_replicated(struct host *host, const struct settings_change 
     if (settings_check_combinations(&host->settings, &after, false, &error) != ERROR_OK) warn_of_own(host, &error);
     system_apply_settings(host->system, change, index);
     host->settings = after;
-    tell(host, true);
+    notify(host, true);
 }
 
 void settings_adopt(struct host *host, const struct settings *cluster)
 {
     settings_copy_scope(&host->settings, cluster, SETTING_REPLICATED);
-    tell(host, true);
+    notify(host, true);
 }
 
-/* Called once, when this node has caught up: before, its view of the cluster may be out of date. */
+/* The host calls this once the node has caught up, because its view of the cluster may be out of date before. */
 void settings_compare(struct host *host)
 {
     unsigned count;
@@ -154,10 +151,10 @@ static enum setting_source source_of(const struct host *host, const struct setti
 static void write_setting(const struct host *host, const struct setting_row *row, struct buffer *out)
 {
     bool replicated = row->scope == SETTING_REPLICATED;
-    unsigned place = settings_index(row);
+    unsigned row_index = settings_index(row);
     raft_index index = replicated ? system_setting_index(host->system, row->name) : 0;
     uint64_t started = settings_get(&host->started, row), value = settings_get(&host->settings, row);
-    bool differs = replicated && host->sources.of[place] != SETTING_DEFAULT && started != value;
+    bool differs = replicated && host->sources.of[row_index] != SETTING_DEFAULT && started != value;
     const char *why = settings_why_fixed(row);
     const struct {
         const char *key;

@@ -25,21 +25,15 @@
 #include "host/replica/replica.h"
 
 #include "base/memory.h"
-#include "base/msgpack/mp.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 
-#define DEATHS_MAX 2
+#define CRASHES_MAX 2
 
-void skips_init(struct host *host, const struct host_crash_marker *deaths)
+void skips_init(struct host *host, const struct host_crash_marker *marker)
 {
-    if (deaths->count >= DEATHS_MAX) host->skips->deadly = deaths->index;
-}
-
-void skips_deinit(struct host *host)
-{
-    memory_free(host->skips->list);
+    if (marker->count >= CRASHES_MAX) host->skips->crash_index = marker->index;
 }
 
 /* ---- the SKIPs in the log ---- */
@@ -55,7 +49,7 @@ static void note(struct host *host, const struct raft_entry *entry)
 {
     struct skips *skips = host->skips;
     struct skip skip = {.at = entry->index};
-    if (!read_payload(entry->payload.bytes, &skip.index)) return; /* reported when it is applied */
+    if (!read_payload(entry->payload.bytes, &skip.index)) return; /* a malformed SKIP is reported when it is applied */
     skips->list = memory_grow(skips->list, skips->count, &skips->capacity, sizeof *skips->list);
     skips->list[skips->count++] = skip;
 }
@@ -67,7 +61,7 @@ void skips_remember(struct host *host, const struct raft_durable *durable)
 }
 
 /* New entries replace everything from their first index on: entries that were truncated, or for which the disk had no
- * room. After a truncation the next entries begin where it did. */
+ * space. After a truncation the next entries begin where it did. */
 void skips_persisted(struct host *host, const struct raft_persist *persist)
 {
     struct skips *skips = host->skips;
@@ -76,11 +70,6 @@ void skips_persisted(struct host *host, const struct raft_persist *persist)
     for (size_t i = 0; i < persist->entry_count; i++) {
         if (persist->entries[i].type == RAFT_SKIP) note(host, &persist->entries[i]);
     }
-}
-
-void skips_forget(struct host *host)
-{
-    host->skips->count = 0;
 }
 
 /* ---- halting ---- */
@@ -99,14 +88,14 @@ static void halt(struct host *host, const struct raft_entry *entry)
     struct skips *skips = host->skips;
     if (skips->halted) return;
     skips->halted = true;
-    skips->deadly_type = entry->type;
-    skips->deadly_timers =
+    skips->crash_type = entry->type;
+    skips->crash_timers =
         host->apply->timers.due_ms <= entry->time_ms || host->apply->timers.due_ms <= host->system->clock_ms;
     host_log(host, LOG_LEVEL_ERROR,
-             "entry %" PRIu64 ", a %s, was the death of this node while it was applied, %d times in a row: it goes on "
+             "entry %" PRIu64 ", a %s, crashed this node while it was applied, %d times in a row: it goes on "
              "without applying. Give it what it lacks (memory?) and restart it, which tries again; or, where every "
              "node dies of it, `moonclave repair skip %" PRIu64 "`",
-             entry->index, raft_entry_type_name(entry->type), DEATHS_MAX, entry->index);
+             entry->index, raft_entry_type_name(entry->type), CRASHES_MAX, entry->index);
 }
 
 bool skip_lets_apply(struct host *host, const struct raft_entry *entry)
@@ -116,14 +105,14 @@ bool skip_lets_apply(struct host *host, const struct raft_entry *entry)
     for (size_t i = 0; i < skips->count; i++) {
         if (skips->list[i].index == entry->index) return false; /* the SKIP is not committed yet */
     }
-    if (skips->deadly != entry->index) return true;
+    if (skips->crash_index != entry->index) return true;
     halt(host, entry);
     return false;
 }
 
 raft_index host_halted(const struct host *host)
 {
-    return host->skips->halted ? host->skips->deadly : 0;
+    return host->skips->halted ? host->skips->crash_index : 0;
 }
 
 void skip_refuse(struct host *host, struct waiter *waiter)
@@ -131,19 +120,18 @@ void skip_refuse(struct host *host, struct waiter *waiter)
     answer_later(host, waiter, ERROR_UNAVAILABLE, "this node has halted before an entry that crashed it twice");
 }
 
-/* The entry was applied or skipped. */
 void skip_passed(struct host *host, raft_index index)
 {
     struct skips *skips = host->skips;
-    if (skips->deadly == 0 || index < skips->deadly) return;
-    say_applying(host, skips->deadly);
-    say_applying(host, 0);
+    if (skips->crash_index == 0 || index < skips->crash_index) return;
+    report_applying(host, skips->crash_index);
+    report_applying(host, 0);
     if (skips->halted) {
-        host_log(host, LOG_LEVEL_INFO, "entry %" PRIu64 " is %s: this node applies again", skips->deadly,
-                 system_has_skipped(host->system, skips->deadly) ? "skipped" : "in the snapshot that came");
+        host_log(host, LOG_LEVEL_INFO, "entry %" PRIu64 " is %s: this node applies again", skips->crash_index,
+                 system_has_skipped(host->system, skips->crash_index) ? "skipped" : "in the snapshot that came");
         host->route_again = true;
     }
-    skips->deadly = 0;
+    skips->crash_index = 0;
     skips->halted = false;
 }
 
@@ -162,22 +150,20 @@ void skip_ask(struct host *host, struct waiter *waiter, raft_index index)
         answer_error(host, waiter, ERROR_CONFLICT, "it is being skipped already");
         return;
     }
-    if (!skips->halted || skips->deadly != index) {
+    if (!skips->halted || skips->crash_index != index) {
         snprintf(text, sizeof text,
                  "only a leader that has halted before that entry can have it skipped: this one has applied up to "
                  "%" PRIu64 "%s",
                  host->apply->applied, skips->halted ? ", and has halted there" : " and goes on");
         answer_error(host, waiter, ERROR_CONFLICT, text);
-    } else if (skips->deadly_type != RAFT_COMMAND && skips->deadly_type != RAFT_DEPLOY && !skips->deadly_timers) {
+    } else if (skips->crash_type != RAFT_COMMAND && skips->crash_type != RAFT_DEPLOY && !skips->crash_timers) {
         snprintf(text, sizeof text, "only commands and deploys can be skipped: it is a %s",
-                 raft_entry_type_name(skips->deadly_type));
+                 raft_entry_type_name(skips->crash_type));
         answer_error(host, waiter, ERROR_CONFLICT, text);
     } else {
-        struct buffer bytes = {0};
-        struct mp_map map = mp_map_begin(&bytes);
+        struct mp_map map = scratch_map(host);
         mp_put_u64(&map, "index", index);
-        propose_for(host, waiter, RAFT_SKIP, buffer_slice(&bytes));
-        buffer_deinit(&bytes);
+        propose_for(host, waiter, RAFT_SKIP, buffer_slice(&host->scratch));
     }
 }
 

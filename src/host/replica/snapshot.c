@@ -10,24 +10,21 @@
  */
 #include "host/replica/replica.h"
 
-#include "base/msgpack/mp.h"
-#include "raft/entry.h"
-
 #include <assert.h>
 #include <inttypes.h>
 
-#define SLICE_WORK  32768 /* of one turn: about 0.2 ms */
-#define PIECE_BYTES 65536 /* of one write */
-#define AHEAD       4     /* writes under way */
+#define SLICE_WORK  32768 /* the work of one turn: about 0.2 ms */
+#define PIECE_BYTES 65536 /* the size of one write */
+#define AHEAD       4     /* the most writes that may be pending */
 
-#define LAST_PIECE_BYTES (2u << 20) /* of one write of a stopping node, whose log no longer needs the disk */
+#define LAST_PIECE_BYTES (2u << 20) /* the size of one write while the node stops */
 #define REPLAY_BYTES     2048       /* writing so much of a snapshot takes about as long as replaying one entry */
-#define IDLE_TIMEOUTS    5          /* a node is idle if in so many election timeouts ... */
-#define IDLE_ENTRIES     100        /* ... it has applied no more entries than this */
+#define IDLE_TIMEOUTS    5          /* election timeouts over which the load is measured */
+#define IDLE_ENTRIES     100        /* the most entries that an idle node applies in that time */
 
 /* ---- requests of operators ---- */
 
-/* Any node can take one. */
+/* Any node can take a snapshot, whatever its role. */
 void snapshot_ask(struct host *host, struct waiter *waiter)
 {
     if (state_diverged(host)) {
@@ -40,23 +37,21 @@ void snapshot_ask(struct host *host, struct waiter *waiter)
                      "`moonclave restore --abort`");
     } else {
         waiter->number = 0;
-        waiter->least_index = host->apply->applied;
+        waiter->min_index = host->apply->applied;
         waiter_move(&host->waiters, waiter, WAITER_SNAPSHOT);
     }
 }
 
 static void answer_snapshot(struct host *host, struct waiter *waiter)
 {
-    struct buffer *body = &host->scratch;
-    if (backup_is_asked(waiter)) {
+    if (is_admin_action(waiter, "backup", NULL)) {
         backup_answer(host, waiter);
         return;
     }
-    buffer_clear(body);
-    struct mp_map map = mp_map_begin(body);
+    struct mp_map map = scratch_map(host);
     mp_put_u64(&map, "index", host->snapshots->index);
     mp_put_u64(&map, "size", host->snapshots->size);
-    answer(host, waiter, ERROR_OK, buffer_slice(body));
+    answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }
 
 static void job(struct host *host, struct host_snapshot_job *job)
@@ -72,7 +67,7 @@ static bool may_take(const struct host *host)
            !restore_is_staged(host);
 }
 
-/* The newest snapshot has everything. */
+/* Answers all requests, because the newest snapshot has the present state. */
 static void answer_all(struct host *host)
 {
     struct waiter_list *asked = &host->waiters.lists[WAITER_SNAPSHOT];
@@ -81,23 +76,23 @@ static void answer_all(struct host *host)
 
 static bool shortens_start(const struct host *host)
 {
-    uint64_t least = host->snapshots->size / REPLAY_BYTES;
-    if (least < host->settings.snapshot_idle_entries) least = host->settings.snapshot_idle_entries;
-    return host->apply->applied >= host->snapshots->index + least;
+    uint64_t min = host->snapshots->size / REPLAY_BYTES;
+    if (min < host->settings.snapshot_idle_entries) min = host->settings.snapshot_idle_entries;
+    return host->apply->applied >= host->snapshots->index + min;
 }
 
-/* Watches the load while a snapshot would shorten the next start. true: an idle period ends now. */
-static bool look_for_idle(struct host *host)
+/* Measures the load while a snapshot would shorten the next start. Returns true at the end of an idle period. */
+static bool check_idle(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
     if (!shortens_start(host)) {
-        snapshots->look_us = 0;
+        snapshots->check_us = 0;
         return false;
     }
-    if (host->now_us < snapshots->look_us) return false;
-    bool idle = snapshots->look_us != 0 && host->apply->applied - snapshots->looked <= IDLE_ENTRIES;
-    snapshots->look_us = host->now_us + timeouts_us(host, IDLE_TIMEOUTS);
-    snapshots->looked = host->apply->applied;
+    if (host->now_us < snapshots->check_us) return false;
+    bool idle = snapshots->check_us != 0 && host->apply->applied - snapshots->checked_index <= IDLE_ENTRIES;
+    snapshots->check_us = host->now_us + timeouts_us(host, IDLE_TIMEOUTS);
+    snapshots->checked_index = host->apply->applied;
     return idle;
 }
 
@@ -106,7 +101,7 @@ static bool may_write(const struct host *host)
 {
     if (host->stop.stage == STOP_NONE) return host_runs(host);
     if (state_diverged(host)) return false;
-    return !host->dead && host->now_us < host->stop.save_until_us && shortens_start(host) && !midway(host);
+    return !host->dead && host->now_us < host->stop.save_until_us && shortens_start(host) && !half_applied(host);
 }
 
 static bool is_due(const struct host *host, bool idle)
@@ -114,14 +109,15 @@ static bool is_due(const struct host *host, bool idle)
     const struct snapshots *snapshots = host->snapshots;
     if (host->waiters.lists[WAITER_SNAPSHOT].count > 0) return true;
     if (host->now_us < snapshots->again_us) return false;
-    if (host->now_us < host->divergence->loan.until_us) return false; /* another node is fetching the newest one */
-    if (host->divergence->loan.least > snapshots->index && host->apply->applied >= host->divergence->loan.least)
+    if (host->now_us < host->divergence->serving.until_us) return false; /* another node is fetching the newest one */
+    if (host->divergence->serving.min_index > snapshots->index &&
+        host->apply->applied >= host->divergence->serving.min_index)
         return true;
     if (snapshots->long_deploy > snapshots->index) return true;
     if (idle || host->stop.stage != STOP_NONE) return true;
-    uint64_t least = host->settings.snapshot_log_bytes;
-    if (least < snapshots->size) least = snapshots->size;
-    return snapshots->log_bytes >= least;
+    uint64_t min = host->settings.snapshot_log_bytes;
+    if (min < snapshots->size) min = snapshots->size;
+    return snapshots->log_bytes >= min;
 }
 
 /* The system tree is small and written at once. It has the hash of the sessions. */
@@ -157,7 +153,7 @@ void snapshot_open(struct host *host)
         &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_BEGIN, .token = snapshots->token, .meta = snapshots->meta});
 }
 
-/* The sessions, then the machine's state. */
+/* Encodes a slice of the sessions, and after them of the machine's state. Returns true if more is left. */
 static bool step_part(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
@@ -175,13 +171,11 @@ static void give_piece(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
     if (snapshots->piece.size == 0) return;
-    struct blob *blob = blob_new(snapshots->piece.data, snapshots->piece.size);
+    struct raft_payload bytes = payload_copy(buffer_slice(&snapshots->piece));
     buffer_clear(&snapshots->piece);
     snapshots->given++;
-    struct host_snapshot_job write = {.kind = HOST_SNAPSHOT_WRITE, .token = snapshots->token};
-    write.bytes = (struct raft_payload){blob, slice_of(blob->data, blob->size)};
-    job(host, &write);
-    blob_unref(blob);
+    job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_WRITE, .token = snapshots->token, .bytes = bytes});
+    blob_unref(bytes.blob);
 }
 
 static void end_parts(struct host *host)
@@ -202,7 +196,7 @@ static void finish(struct host *host)
         &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_FINISH, .token = snapshots->token, .meta = snapshots->meta});
 }
 
-/* true: there is more to write at once. */
+/* Returns true if there is more to write at once. */
 static bool write_slice(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
@@ -218,19 +212,18 @@ static bool write_slice(struct host *host)
     return more && snapshots->given < AHEAD;
 }
 
-/* Writes a slice per turn. true: there is more to write at once. */
 bool snapshot_turn(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
-    bool idle = look_for_idle(host);
+    bool idle = check_idle(host);
     if (state_diverged(host) && host->stop.stage == STOP_NONE) return false; /* repair.c writes the next snapshot */
     if (!may_write(host)) {
-        host->stop.save_until_us = 0; /* for good: the disk may still finish what is abandoned */
+        host->stop.save_until_us = 0; /* never tried again, because the disk may still finish this one */
         snapshot_abandon(host);
         return false;
     }
     if (deploying(host)) return false; /* continues after the DEPLOY */
-    if (snapshots->stage == SNAPSHOT_NONE && may_take(host) && !midway(host)) {
+    if (snapshots->stage == SNAPSHOT_NONE && may_take(host) && !half_applied(host)) {
         if (host->apply->applied <= snapshots->index)
             answer_all(host);
         else if (is_due(host, idle))
@@ -239,28 +232,28 @@ bool snapshot_turn(struct host *host)
     return snapshots->stage == SNAPSHOT_WRITING && snapshots->given < AHEAD && write_slice(host);
 }
 
-/* Sets a mark after each 32nd part of trailing_bytes, which is precise enough for keep_from. */
+/* Takes a sample after each 32nd part of trailing_bytes, which is precise enough for keep_from. */
 void snapshot_note(struct host *host, const struct raft_entry *entry)
 {
     struct snapshots *snapshots = host->snapshots;
     size_t size = raft_entry_size(entry);
-    const struct trail_mark *newest = &snapshots->trail[(snapshots->trail_at + TRAIL_MARKS - 1) % TRAIL_MARKS];
+    const struct log_sample *newest = &snapshots->samples[(snapshots->sample_at + LOG_SAMPLES - 1) % LOG_SAMPLES];
     snapshots->log_bytes += size;
     snapshots->bytes += size;
-    if (snapshots->bytes - newest->bytes <= host->settings.trailing_bytes / TRAIL_MARKS) return;
-    snapshots->trail[snapshots->trail_at] = (struct trail_mark){entry->index, snapshots->bytes};
-    snapshots->trail_at = (snapshots->trail_at + 1) % TRAIL_MARKS;
+    if (snapshots->bytes - newest->bytes <= host->settings.trailing_bytes / LOG_SAMPLES) return;
+    snapshots->samples[snapshots->sample_at] = (struct log_sample){entry->index, snapshots->bytes};
+    snapshots->sample_at = (snapshots->sample_at + 1) % LOG_SAMPLES;
 }
 
-/* The entries from this index on have about trailing_bytes; 0: all entries together have less. */
+/* Returns the index from which the entries have about trailing_bytes, or 0 if all entries together have less. */
 static raft_index keep_from(const struct host *host)
 {
     const struct snapshots *snapshots = host->snapshots;
     raft_index from = 0;
-    for (size_t i = 0; i < TRAIL_MARKS; i++) {
-        const struct trail_mark *mark = &snapshots->trail[i];
-        bool past = mark->index > 0 && snapshots->bytes - mark->bytes >= host->settings.trailing_bytes;
-        if (past && mark->index + 1 > from) from = mark->index + 1;
+    for (size_t i = 0; i < LOG_SAMPLES; i++) {
+        const struct log_sample *sample = &snapshots->samples[i];
+        bool past = sample->index > 0 && snapshots->bytes - sample->bytes >= host->settings.trailing_bytes;
+        if (past && sample->index + 1 > from) from = sample->index + 1;
     }
     return from;
 }
@@ -288,12 +281,12 @@ void snapshot_deinit(struct host *host)
     buffer_deinit(&snapshots->incoming_configuration);
     buffer_deinit(&host->divergence->commands);
     repair_end(host);
-    restore_deinit(host);
+    state_restore_free(host->restore->intake.tree);
 }
 
 /* ---- for audits and repairs ---- */
 
-bool snapshots_rest(const struct host *host)
+bool snapshots_idle(const struct host *host)
 {
     return host->snapshots->stage == SNAPSHOT_NONE && host->snapshots->installing == 0 && !restoring(host);
 }
@@ -311,7 +304,7 @@ bool snapshot_encode(struct host *host, struct buffer *out)
     return false;
 }
 
-bool snapshot_has_room(const struct host *host)
+bool snapshot_may_write(const struct host *host)
 {
     return host->snapshots->stage == SNAPSHOT_NONE || host->snapshots->given < AHEAD;
 }
@@ -342,7 +335,7 @@ void snapshot_chunk(struct host *host, const struct raft_effect *effect)
     else
         chunk.bytes = effect->chunk.bytes;
     if (reads && !divergence_allows_send(host, chunk.meta.index))
-        chunk.meta.index = UINT64_MAX; /* not found: tried again */
+        chunk.meta.index = UINT64_MAX; /* the read fails, and the core retries */
     job(host, &chunk);
 }
 
@@ -356,7 +349,7 @@ void snapshot_install(struct host *host, const struct raft_effect *effect)
     buffer_clear(&snapshots->incoming_configuration);
     buffer_append_slice(&snapshots->incoming_configuration, snapshots->incoming.configuration);
     snapshots->incoming.configuration = buffer_slice(&snapshots->incoming_configuration);
-    watch_snapshot(host, EVENT_SNAPSHOT_INSTALLING, snapshots->incoming.index, snapshots->incoming.size);
+    monitor_snapshot(host, EVENT_SNAPSHOT_INSTALLING, snapshots->incoming.index, snapshots->incoming.size);
     job(host, &(struct host_snapshot_job){
                   .kind = HOST_SNAPSHOT_INSTALL, .token = effect->chunk.token, .meta = snapshots->incoming});
 }
@@ -387,9 +380,9 @@ static void install_reported(struct host *host, const struct host_snapshot_repor
     struct raft_event event = {.type = RAFT_EVENT_SNAPSHOT_FAILED};
     if (report->code == ERROR_OK) {
         event.type = RAFT_EVENT_SNAPSHOT_INSTALLED;
-        skips_forget(host);
+        host->skips->count = 0; /* the log is empty now */
         restore_begin(host, &snapshots->incoming);
-        watch_snapshot(host, EVENT_SNAPSHOT_INSTALLED, snapshots->incoming.index, 0);
+        monitor_snapshot(host, EVENT_SNAPSHOT_INSTALLED, snapshots->incoming.index, 0);
     }
     event.chunk.token = report->token;
     if (host_runs(host)) host_step(host, &event);
@@ -398,9 +391,9 @@ static void install_reported(struct host *host, const struct host_snapshot_repor
 /* ---- reports of the disk ---- */
 
 /* Answers the requests for this snapshot. */
-static void tell_asked(struct host *host, enum error_code code)
+static void answer_waiters(struct host *host, enum error_code code)
 {
-    static const char busy[] = "too many snapshots are on their way to others: try again later";
+    static const char busy[] = "too many snapshots are being sent to other nodes: try again later";
     struct snapshots *snapshots = host->snapshots;
     struct waiter *next;
     for (struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL; waiter = next) {
@@ -417,11 +410,11 @@ static void refused(struct host *host, enum error_code code)
 {
     struct snapshots *snapshots = host->snapshots;
     if (code == ERROR_DISK_FULL)
-        host_log(host, LOG_LEVEL_WARN, "no room for a snapshot at index %" PRIu64 ": retrying", snapshots->meta.index);
+        host_log(host, LOG_LEVEL_WARN, "no space for a snapshot at index %" PRIu64 ": retrying", snapshots->meta.index);
     snapshot_abandon(host);
     host->stop.save_until_us = 0; /* a stopping node does not try again */
     snapshots->again_us = host_now(host) + host->settings.disk_retry_ms * 1000;
-    tell_asked(host, code);
+    answer_waiters(host, code);
 }
 
 /* The core gets no more events, but the next start should not read the log that the last snapshot replaces. */
@@ -444,10 +437,11 @@ static void taken(struct host *host, uint64_t size)
     snapshots->taken++;
     snapshots->newest_app = snapshots->begun_app;
     snapshots->newest_ms = snapshots->begun_ms;
-    backup_noted(host, &snapshots->meta);
+    buffer_clear(&snapshots->newest);
+    raft_snapshot_meta_encode(&snapshots->meta, &snapshots->newest);
     host_log(host, LOG_LEVEL_INFO, "has a snapshot at index %" PRIu64 ", %" PRIu64 " bytes", snapshots->index, size);
-    watch_snapshot(host, EVENT_SNAPSHOT_TAKEN, snapshots->index, size);
-    tell_asked(host, ERROR_OK);
+    monitor_snapshot(host, EVENT_SNAPSHOT_TAKEN, snapshots->index, size);
+    answer_waiters(host, ERROR_OK);
     struct raft_event event = {
         .type = RAFT_EVENT_SNAPSHOT_TAKEN, .keep_from = keep_from(host), .snapshot = &snapshots->meta};
     if (host_runs(host))
@@ -471,7 +465,7 @@ static void own_reported(struct host *host, const struct host_snapshot_report *r
     }
 }
 
-void host_snapshot_reported(struct host *host, const struct host_snapshot_report *report)
+void snapshot_reported(struct host *host, const struct host_snapshot_report *report)
 {
     bool refusal = report->code == ERROR_DISK_FULL || report->code == ERROR_UNAVAILABLE;
     if (report->code != ERROR_OK && !refusal) {
@@ -483,7 +477,7 @@ void host_snapshot_reported(struct host *host, const struct host_snapshot_report
     case HOST_SNAPSHOT_WRITE:
     case HOST_SNAPSHOT_FINISH: own_reported(host, report); break;
     case HOST_SNAPSHOT_READ:
-        if (report->token == LEND_TOKEN)
+        if (report->token == REPAIR_TOKEN)
             repair_read(host, report);
         else if (report->token & APPLY_TOKEN)
             restore_read(host, report);

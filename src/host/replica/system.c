@@ -110,7 +110,19 @@ static void put(struct system *system, struct state_table *table, const char *ke
 {
     bool fits = state_put(system->tree, table, state_key_text(key), value);
     assert(fits); /* two levels deep */
-    (void)fits;
+}
+
+/* Returns the table `name` of the root; null if there is none. */
+static struct state_table *find_table(const struct system *system, const char *name)
+{
+    return state_get_table(state_root(system->tree), state_key_text(name));
+}
+
+/* Returns the table `name` of the root, and makes it if there is none. A transaction must be open. */
+static struct state_table *need_table(struct system *system, const char *name)
+{
+    struct state_table *table = find_table(system, name);
+    return table != NULL ? table : state_make_table(system->tree, state_root(system->tree), state_key_text(name));
 }
 
 static const struct {
@@ -159,7 +171,7 @@ void system_deinit(struct system *system)
     memset(system, 0, sizeof *system);
 }
 
-/* A setting of this node alone is left out. */
+/* Leaves out a setting that is not replicated. */
 static void put_setting(struct system *system, struct state_table *table, const struct settings *settings,
                         const struct setting_row *row)
 {
@@ -200,7 +212,7 @@ bool system_apply_init(struct system *system, const struct machine_entry *entry,
 
 void system_deploy(struct system *system, const struct machine_entry *entry, struct slice bundle)
 {
-    struct state_table *app = state_get_table(state_root(system->tree), state_key_text("app"));
+    struct state_table *app = find_table(system, "app");
     state_begin(system->tree);
     put(system, app, "error", state_nil());
     put_app(system, app, entry, bundle);
@@ -209,9 +221,7 @@ void system_deploy(struct system *system, const struct machine_entry *entry, str
 
 static void revoke(struct system *system, struct state_key name, raft_index index)
 {
-    struct state_table *root = state_root(system->tree), *revoked = state_get_table(root, state_key_text("revoked"));
-    if (revoked == NULL) revoked = state_make_table(system->tree, root, state_key_text("revoked"));
-    bool fits = state_put(system->tree, revoked, name, state_integer((int64_t)index));
+    bool fits = state_put(system->tree, need_table(system, "revoked"), name, state_integer((int64_t)index));
     assert(fits); /* two levels deep */
 }
 
@@ -219,12 +229,10 @@ void system_apply_settings(struct system *system, const struct settings_change *
 {
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
-    struct state_table *root = state_root(system->tree);
-    struct state_table *settings = state_get_table(root, state_key_text("settings"));
-    struct state_table *changed = state_get_table(root, state_key_text("changed"));
+    struct state_table *settings = find_table(system, "settings");
     assert(settings != NULL);
     state_begin(system->tree);
-    if (changed == NULL) changed = state_make_table(system->tree, root, state_key_text("changed"));
+    struct state_table *changed = need_table(system, "changed");
     for (unsigned i = 0; i < count; i++) {
         if (!change->named[i]) continue;
         put_setting(system, settings, &change->values, &rows[i]);
@@ -236,13 +244,13 @@ void system_apply_settings(struct system *system, const struct settings_change *
 
 bool system_revoked(const struct system *system, const char *name)
 {
-    const struct state_table *revoked = state_get_table(state_root(system->tree), state_key_text("revoked"));
+    const struct state_table *revoked = find_table(system, "revoked");
     return revoked != NULL && state_get(revoked, state_key_text(name)).type == STATE_INTEGER;
 }
 
 raft_index system_setting_index(const struct system *system, const char *name)
 {
-    const struct state_table *changed = state_get_table(state_root(system->tree), state_key_text("changed"));
+    const struct state_table *changed = find_table(system, "changed");
     uint64_t index;
     return changed != NULL && get_u64_of(changed, name, &index) ? index : 0;
 }
@@ -285,7 +293,7 @@ void system_replace(struct system *system, struct system *other, const struct ma
 
 static struct slice app_string(const struct system *system, const char *key)
 {
-    const struct state_table *app = state_get_table(state_root(system->tree), state_key_text("app"));
+    const struct state_table *app = find_table(system, "app");
     if (app == NULL) return slice_of(NULL, 0);
     struct state_value value = state_get(app, state_key_text(key));
     assert(value.type == STATE_STRING);
@@ -330,27 +338,23 @@ void system_chain(struct system *system, raft_index index, enum error_code code,
 
 void system_note_app_error(struct system *system, const char *text)
 {
-    struct state_table *app = state_get_table(state_root(system->tree), state_key_text("app"));
     state_begin(system->tree);
-    put(system, app, "error", state_string(slice_text(text)));
+    put(system, find_table(system, "app"), "error", state_string(slice_text(text)));
     state_commit(system->tree);
 }
 
 void system_note_skipped(struct system *system, raft_index index)
 {
-    struct state_table *root = state_root(system->tree);
     state_begin(system->tree);
-    struct state_table *skipped = state_get_table(root, state_key_text("skipped"));
-    if (skipped == NULL) skipped = state_make_table(system->tree, root, state_key_text("skipped"));
+    struct state_table *skipped = need_table(system, "skipped");
     bool fits = state_put(system->tree, skipped, state_key_integer((int64_t)index), state_boolean(true));
     assert(fits); /* two levels deep */
-    (void)fits;
     state_commit(system->tree);
 }
 
 bool system_has_skipped(const struct system *system, raft_index index)
 {
-    const struct state_table *skipped = state_get_table(state_root(system->tree), state_key_text("skipped"));
+    const struct state_table *skipped = find_table(system, "skipped");
     return skipped != NULL && state_get(skipped, state_key_integer((int64_t)index)).type == STATE_BOOLEAN;
 }
 
@@ -385,20 +389,16 @@ static bool get_entry(const struct state_table *table, struct machine_entry *ent
 static bool get_app(struct system *system, const struct state_table *app, struct system_restored *restored)
 {
     struct state_value error = state_get(app, state_key_text("error"));
-    uint64_t index;
     if (state_get(app, state_key_text("bundle")).type != STATE_STRING ||
         state_get(app, state_key_text("config")).type != STATE_STRING ||
         (error.type != STATE_NIL && error.type != STATE_STRING))
         return false;
     restored->app_error = error.type == STATE_STRING ? error.string : (struct slice){0};
-    if (!get_u64_of(app, "hash", &system->app_hash) || !get_u64_of(app, "index", &index) ||
-        !get_entry(app, &restored->init))
-        return false;
-    system->app_index = index;
-    return true;
+    return get_u64_of(app, "hash", &system->app_hash) && get_u64_of(app, "index", &system->app_index) &&
+           get_entry(app, &restored->init);
 }
 
-/* Missing if nothing was ever restored. */
+/* The table `restored` is missing if nothing was ever restored. */
 static bool get_restored(struct system *system, const struct state_table *root)
 {
     const struct state_table *table = state_get_table(root, state_key_text("restored"));

@@ -28,13 +28,14 @@ struct init_payload {
 };
 
 void init_payload_encode(const struct init_payload *init, struct buffer *out);
-/* `own`: the settings of this node. VERSION: another format level or an unknown setting. CORRUPT. */
+/* Decodes an INIT. `own` has the settings of this node. Fails with CORRUPT, or with VERSION for another format level or
+ * an unknown setting. */
 enum error_code init_payload_decode(struct slice bytes, const struct settings *own, struct init_payload *init,
                                     struct error *error);
 
-/* Only the replicated ones of `change`, at least one. */
+/* Encodes a change that names only replicated settings. */
 void settings_payload_encode(const struct settings_change *change, struct buffer *out);
-/* VERSION: a setting or a value that only a newer program knows. CORRUPT. */
+/* Fails with CORRUPT, or with VERSION for a setting or a value that only a newer program knows. */
 enum error_code settings_payload_decode(struct slice bytes, struct settings_change *change, struct error *error);
 
 struct system {
@@ -55,18 +56,18 @@ struct system {
 void system_init(struct system *system);
 void system_deinit(struct system *system);
 
-/* Only the first INIT counts; false: there was one before. `entry`: its stamps. */
+/* Applies the first INIT, with the stamps in `entry`. Returns false and does nothing for any later INIT. */
 bool system_apply_init(struct system *system, const struct machine_entry *entry, const struct init_payload *init);
 /* Replaces the bundle, after an INIT. `entry`: the stamps by which it was loaded. */
 void system_deploy(struct system *system, const struct machine_entry *entry, struct slice bundle);
 /* Applies SETTINGS, after an INIT. */
 void system_apply_settings(struct system *system, const struct settings_change *change, raft_index index);
-/* Index of the SETTINGS entry that changed the setting last; 0: the value is from INIT. */
+/* Returns the index of the SETTINGS entry that changed the setting last, or 0 if the value is from INIT. */
 raft_index system_setting_index(const struct system *system, const char *name);
-/* Tokens of this name have been revoked. */
+/* Returns whether the tokens of this name have been revoked. */
 bool system_revoked(const struct system *system, const char *name);
-void system_note_app_error(struct system *system, const char *text); /* the app does not load, on any node */
-/* Entries that were skipped (skip.c). */
+void system_note_app_error(struct system *system, const char *text); /* Records why the app does not load. */
+/* These two record and look up entries that were skipped (skip.c). */
 void system_note_skipped(struct system *system, raft_index index);
 bool system_has_skipped(const struct system *system, raft_index index);
 struct slice system_bundle(const struct system *system); /* borrowed; empty before INIT */
@@ -113,7 +114,7 @@ struct system_intake {
 enum error_code system_feed(struct system *system, struct system_intake *intake, const struct settings *own,
                             struct slice bytes, size_t *used, struct error *error);
 
-/* The hash that a bundle names (script/bundle.h), or else the hash of its bytes. */
+/* Returns the hash that a bundle states (script/bundle.h), or else the hash of its bytes. */
 uint64_t bundle_name(struct slice bundle);
 
 #endif

@@ -9,21 +9,21 @@
 
 #include <inttypes.h>
 
-#define TOLD_MAX    10 /* failures a second in the log and the events */
+#define REPORTS_MAX 10 /* failures per second that are logged and become events */
 #define SLEEP_MS    60000
 #define NEARLY_US   200 /* the replicated time may run a little slower than this node's clock */
 #define MESSAGE_MAX 400
 
 /* ---- on every node ---- */
 
-static void tell_failure(struct host *host, raft_index index, const struct machine_timer *timer)
+static void report_failure(struct host *host, raft_index index, const struct machine_timer *timer)
 {
     struct timers *timers = &host->apply->timers;
     struct slice code = slice_text(""), message = code;
     host->counters.timers_failed++;
-    if (host->now_us / 1000000 != timers->told_second) timers->told = 0;
-    timers->told_second = host->now_us / 1000000;
-    if (++timers->told > TOLD_MAX) return;
+    if (host->now_us / 1000000 != timers->reports_second) timers->reports = 0;
+    timers->reports_second = host->now_us / 1000000;
+    if (++timers->reports > REPORTS_MAX) return;
     mp_get_string(buffer_slice(&host->apply->reply), "code", &code);
     mp_get_string(buffer_slice(&host->apply->reply), "message", &message);
     code.size = utf8_prefix_size(code, MESSAGE_MAX);
@@ -31,17 +31,16 @@ static void tell_failure(struct host *host, raft_index index, const struct machi
     host_log(host, LOG_LEVEL_WARN, "timer %" PRIu64 " (%.*s) failed at index %" PRIu64 ": %.*s: %.*s", timer->id,
              (int)timer->command.size, (const char *)timer->command.data, index, (int)code.size,
              (const char *)code.data, (int)message.size, (const char *)message.data);
-    if (timers->told == TOLD_MAX)
+    if (timers->reports == REPORTS_MAX)
         host_log(host, LOG_LEVEL_WARN, "more timers that fail in this second are only counted: see the metrics");
-    struct mp_map data = note_begin(host);
+    struct mp_map data = scratch_map(host);
     mp_write_string(mp_put(&data, "code"), code);
     mp_write_string(mp_put(&data, "command"), timer->command);
     mp_put_u64(&data, "due", timer->due_ms);
     mp_put_u64(&data, "index", index);
     mp_write_string(mp_put(&data, "message"), message);
     mp_put_u64(&data, "timer", timer->id);
-    if (host->ports.event != NULL)
-        host->ports.event(host->ports.context, EVENT_TIMER_FAILED, buffer_slice(&host->scratch));
+    event_send(host, EVENT_TIMER_FAILED);
 }
 
 void timers_fire(struct host *host, const struct raft_entry *entry)
@@ -52,7 +51,7 @@ void timers_fire(struct host *host, const struct raft_entry *entry)
     apply->timers.hash = host_applied(host).state_hash;
     apply->timers.firing = true;
     buffer_clear(&apply->reply);
-    say_applying(host, entry->index);
+    report_applying(host, entry->index);
     enum error_code code =
         host->machine.fire(host->machine.context, &stamps, skip_due(host, entry->index), &timer, &apply->reply);
     if (code == ERROR_INTERNAL) {
@@ -61,17 +60,23 @@ void timers_fire(struct host *host, const struct raft_entry *entry)
     }
     host->counters.timers_run += timer.id != 0;
     host->counters.keys_expired += timer.id == 0;
-    if (code != ERROR_OK) tell_failure(host, entry->index, &timer);
+    if (code != ERROR_OK) report_failure(host, entry->index, &timer);
     if (timer.id != 0 && host->ports.fired != NULL)
         host->ports.fired(host->ports.context, &timer, &(struct reply){code, buffer_slice(&apply->reply)});
-    timers_look(host);
+    timers_update(host);
 }
 
-/* The entry counts as being applied until here. Otherwise each timer that ends well would erase the count of deaths. */
+/* The entry counts as being applied until here. Otherwise each timer that succeeds would reset the crash marker. */
 void timers_end(struct host *host)
 {
-    if (host->apply->timers.firing) say_applying(host, 0);
+    if (host->apply->timers.firing) report_applying(host, 0);
     host->apply->timers.firing = false;
+}
+
+void timers_update(struct host *host)
+{
+    if (host->machine.advance == NULL || !host->apply->app_loaded) return;
+    host->apply->timers.due_ms = host->machine.advance(host->machine.context, host->system->clock_ms);
 }
 
 struct machine_pending timers_pending(const struct host *host)
@@ -82,10 +87,10 @@ struct machine_pending timers_pending(const struct host *host)
 
 /* ---- on the leader ---- */
 
-raft_index propose_time(struct host *host, uint64_t least_ms)
+raft_index propose_time(struct host *host, uint64_t min_ms)
 {
     const struct batch *batch = host->batch;
-    bool comes = batch->term == host->term && batch->last > host->apply->applied && batch->time_ms >= least_ms;
+    bool comes = batch->term == host->term && batch->last > host->apply->applied && batch->time_ms >= min_ms;
     if (host->role != RAFT_LEADER || !host_runs(host)) return 0;
     if (comes) return batch->last;
     if (propose_one(host, RAFT_NOOP, slice_text("")) != ERROR_OK) return 0;
@@ -96,6 +101,7 @@ raft_index propose_time(struct host *host, uint64_t least_ms)
 /* A leader that cannot propose now tries again after a heartbeat. */
 uint64_t timers_turn(struct host *host)
 {
+    if (host->role != RAFT_LEADER || host->apply->timers.due_ms == MACHINE_NEVER) return 0;
     const struct clock *clock = host->clock;
     uint64_t due_ms = host->apply->timers.due_ms, now_ms = clock_ms(host);
     if (host->stop.stage != STOP_NONE || !state_trusted(host)) return 0;

@@ -10,7 +10,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define LOGGED_MAX 20 /* answers, a line each */
+#define LOGGED_MAX 20 /* the most answers that get their own line in the log */
 
 /* A batch of the Redis port is known by its first call. */
 static struct slice name_of(const struct raft_entry *entry)
@@ -43,14 +43,14 @@ void undone_note(struct host *host, const struct raft_entry *entry, enum error_c
 void undone_report(struct host *host, raft_index index, bool exact)
 {
     struct divergence *divergence = host->divergence;
-    const raft_index since = exact ? index : divergence->told.agreed + 1;
+    const raft_index since = exact ? index : divergence->report.agreed + 1;
     const uint64_t end = divergence->answer_count;
     uint64_t first = end;
     while (first > 0 && end - first < ANSWERS_KEPT && divergence->answers[(first - 1) % ANSWERS_KEPT].index >= since)
         first--;
     divergence->answer_count = 0;
     if (first == end) return;
-    struct host_undone *undone = &divergence->told.undone;
+    struct host_undone *undone = &divergence->report.undone;
     char text[HOST_UNDONE_TEXT_MAX];
     *undone = (struct host_undone){.count = end - first, .first = divergence->answers[first % ANSWERS_KEPT]};
     undone->certain = exact && undone->first.index == index;
@@ -65,11 +65,11 @@ void undone_report(struct host *host, raft_index index, bool exact)
 
 void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX])
 {
-    char later[64] = "";
+    char more[64] = "";
     if (undone->count > 1)
-        snprintf(later, sizeof later, "; %s%" PRIu64 " later answers are in doubt",
+        snprintf(more, sizeof more, "; %s%" PRIu64 " later answers are in doubt",
                  undone->count == ANSWERS_KEPT ? "at least " : "", undone->count - 1);
     snprintf(out, HOST_UNDONE_TEXT_MAX, "answered '%s' at entry %" PRIu64 " with %s, and the repair %s that outcome%s",
              undone->first.command, undone->first.index, error_name(undone->first.code),
-             undone->certain ? "undoes" : "may undo", later);
+             undone->certain ? "undoes" : "may undo", more);
 }

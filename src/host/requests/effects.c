@@ -17,36 +17,32 @@ static void on_persist(struct host *host, const struct raft_effect *effect)
         clock_note(host, effect->persist.entries[effect->persist.entry_count - 1].time_ms);
     host->persist_given = effect->persist.sequence;
     skips_persisted(host, &effect->persist);
-    watch_given(host);
+    monitor_write_started(host);
     host->ports.persist(host->ports.context, &effect->persist);
 }
 
+/* The core knows no wall clock, no replicated time and no live queries, so the host fills in these fields. */
 static void on_send(struct host *host, const struct raft_effect *effect)
 {
-    if (effect->message.type == RAFT_APPEND) {
+    struct raft_message message = effect->message;
+    if (message.type == RAFT_APPEND) {
         host->counters.append_messages++;
-        host->counters.append_entries += effect->message.append.entry_count;
-    }
-    if (effect->message.type == RAFT_APPEND_RESULT) { /* the core has no wall clock */
-        struct raft_message message = effect->message;
+        host->counters.append_entries += message.append.entry_count;
+    } else if (message.type == RAFT_APPEND_RESULT) {
         message.append_result.clock_ms = host->ports.wall_ms(host->ports.context);
-        message.append_result.eager = host->front->live != NULL;
-        host->ports.send(host->ports.context, &message);
-    } else if (effect->message.type == RAFT_READ_INDEX_RESULT) {
-        struct raft_message message = effect->message;
+        message.append_result.eager = host->requests->live != NULL;
+    } else if (message.type == RAFT_READ_INDEX_RESULT) {
         message.read_index_result.time_ms = clock_sure_ms(host);
-        host->ports.send(host->ports.context, &message);
-    } else {
-        host->ports.send(host->ports.context, &effect->message);
     }
+    host->ports.send(host->ports.context, &message);
 }
 
-/* Committed and durable here. Applied in slices at the end of turns. */
+/* The entries are committed and durable here. apply_run applies them in slices. */
 static void on_apply(struct host *host, const struct raft_effect *effect)
 {
     assert(effect->apply.first == host->apply->committed + 1 && effect->apply.last >= effect->apply.first);
     host->apply->committed = effect->apply.last;
-    watch_committed(host, effect->apply.last);
+    monitor_committed(host, effect->apply.last);
 }
 
 static void on_read_log(struct host *host, const struct raft_effect *effect)
@@ -58,7 +54,6 @@ static void on_read_log(struct host *host, const struct raft_effect *effect)
 
 static void on_role(struct host *host, const struct raft_effect *effect)
 {
-    host->members_us = 0;
     bool was_leader = host->role == RAFT_LEADER;
     bool new_leader = !raft_id_equal(&host->leader, &effect->role.leader) || host->term != effect->role.term;
     enum raft_role role_before = host->role;
@@ -70,26 +65,24 @@ static void on_role(struct host *host, const struct raft_effect *effect)
     host->route_again = true;
     if (host->role == RAFT_LEADER && !was_leader) {
         host->led_us = host->now_us;
-        host->roster->resumed = false; /* its log has every committed configuration */
-        clock_begin(host);
         host_log(host, LOG_LEVEL_INFO, "leads in term %" PRIu64, host->term);
+        members_begin_leading(host);
     } else if (was_leader && host->role != RAFT_LEADER) {
         host_log(host, LOG_LEVEL_INFO, "no longer leads; term %" PRIu64, host->term);
     } else if (host->role == RAFT_FOLLOWER && new_leader && !raft_id_none(&host->leader)) {
         host_log(host, LOG_LEVEL_INFO, "follows %s in term %" PRIu64, host->leader.text, host->term);
     }
-    if (host->role == RAFT_LEADER && !was_leader) loss_look(host);
+
     host->ports.role(host->ports.context, host->role, host->term, &host->leader);
-    watch_role(host, role_before, term_before, &leader_before);
+    monitor_role(host, role_before, term_before, &leader_before);
 }
 
 static void on_configuration(struct host *host, const struct raft_effect *effect)
 {
-    host->members_us = 0;
-    members_set(host, effect->configuration.configuration);
     host->configuration_index = effect->configuration.index;
-    members_look_for_self(host);
-    watch_configuration(host, effect->configuration.configuration);
+    members_set(host, effect->configuration.configuration);
+
+    monitor_configuration(host, effect->configuration.configuration);
 }
 
 static void on_deadline(struct host *host, const struct raft_effect *effect)
@@ -100,7 +93,6 @@ static void on_deadline(struct host *host, const struct raft_effect *effect)
 static void on_transfer_failed(struct host *host, const struct raft_effect *effect)
 {
     host_log(host, LOG_LEVEL_INFO, "still leads: %s did not take over", effect->target.text);
-    host->members_us = 0;
     host->transfer_failed = true;
     host->route_again = true;
 }

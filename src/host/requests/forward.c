@@ -65,7 +65,7 @@ void forward_or_park(struct host *host, struct waiter *waiter)
     }
 }
 
-/* Has the leader lost track of a command, or no room now for one that may have been done before? */
+/* Returns whether the leader has lost track of a command, or is too full for one that may have been done before. */
 static bool lost(const struct reply *reply, const struct waiter *waiter)
 {
     if (waiter->kind == REQUEST_QUERY) return false;
@@ -97,7 +97,8 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
     }
 }
 
-/* Sends requests again, as far as that is safe, that wait for this node or (`of_that` false) for any other. */
+/* Sends requests again where that is safe: those that wait for node `id`, or with `of_that` false for any other
+ * node. */
 static void ask_again(struct host *host, const struct raft_id *id, bool of_that)
 {
     struct waiter *next;

@@ -1,4 +1,4 @@
-/* Verdicts: see report.h. The bytes are a map with sorted keys, like all answers. */
+/* Health reports: see health_report.h. Their bytes are a map with sorted keys, like all answers. */
 #include "host/requests/health_report.h"
 
 #include "base/msgpack/mp.h"
@@ -41,10 +41,10 @@ void health_report_add(struct health_report *report, const char *code, const cha
     va_end(arguments);
 }
 
-/* ---- judging ---- */
+/* ---- evaluating ---- */
 
-/* The most important problem: first the reason why a server does not count, then its silence, then other problems, then
- * notes. */
+/* Returns the most important problem. Reasons why a server does not count come first, then silence, then other
+ * problems, then notes. */
 static const struct health_problem *first_reason(const struct health_report *report)
 {
     const struct health_problem *first = NULL;
@@ -53,13 +53,14 @@ static const struct health_problem *first_reason(const struct health_report *rep
         const struct health_problem *problem = &report->problems[i];
         bool silence = strcmp(problem->code, "silent") == 0;
         int its = problem->disables ? (silence ? 3 : 4) : problem->notes ? 1 : 2;
-        if (its > rank) first = problem;
-        if (its > rank) rank = its;
+        if (its <= rank) continue;
+        first = problem;
+        rank = its;
     }
     return first;
 }
 
-static void judge_text(struct health_report *report)
+static void write_summary(struct health_report *report)
 {
     struct buffer text = {0};
     buffer_append_format(&text, "%s: ", health_name(report->health));
@@ -105,10 +106,10 @@ void health_report_evaluate(struct health_report *report)
     report->health = report->leader[0] == 0 ? HEALTH_UNAVAILABLE : whole && !reasons ? HEALTH_OK : HEALTH_DEGRADED;
     for (size_t i = 0; i < report->problem_count; i++) {
         const struct health_problem *problem = &report->problems[i];
-        bool distrusted = strcmp(problem->code, "disputed") == 0 || strcmp(problem->code, "diverged") == 0;
-        if (distrusted && strcmp(problem->id, report->leader) == 0) report->health = HEALTH_UNAVAILABLE;
+        bool inconsistent = strcmp(problem->code, "disputed") == 0 || strcmp(problem->code, "diverged") == 0;
+        if (inconsistent && strcmp(problem->id, report->leader) == 0) report->health = HEALTH_UNAVAILABLE;
     }
-    judge_text(report);
+    write_summary(report);
 }
 
 /* ---- bytes ---- */
@@ -155,24 +156,6 @@ void health_report_write(const struct health_report *report, struct buffer *out)
     mp_put_text(&map, "why", report->problem_count > 0 ? first_reason(report)->code : "");
 }
 
-static bool read_boolean(struct slice map, const char *key)
-{
-    struct slice value;
-    return mp_map_get(map, key, &value) && value.data[0] == 0xc3;
-}
-
-static void read_text(struct slice map, const char *key, char *out, size_t size)
-{
-    struct slice text;
-    if (mp_get_string(map, key, &text) && text.size < size) memcpy(out, text.data, text.size);
-}
-
-static uint64_t read_number(struct slice map, const char *key)
-{
-    uint64_t number;
-    return mp_get_u64(map, key, &number) ? number : 0;
-}
-
 static uint32_t list_of(struct slice map, const char *key, struct mp_reader *reader)
 {
     struct slice value;
@@ -186,30 +169,30 @@ bool health_report_read(struct slice value, struct health_report *report)
 {
     struct mp_reader reader;
     struct slice item;
-    *report = (struct health_report){.leads = read_boolean(value, "leads")};
-    read_text(value, "id", report->id, sizeof report->id);
-    read_text(value, "leader", report->leader, sizeof report->leader);
-    read_text(value, "leader_address", report->leader_address, sizeof report->leader_address);
-    read_text(value, "lua", report->lua, sizeof report->lua);
-    read_text(value, "version", report->version, sizeof report->version);
-    report->leaderless_ms = read_number(value, "leaderless_ms");
-    report->wall_ms = read_number(value, "wall_ms");
+    *report = (struct health_report){.leads = mp_is_true(value, "leads")};
+    mp_get_text(value, "id", report->id, sizeof report->id);
+    mp_get_text(value, "leader", report->leader, sizeof report->leader);
+    mp_get_text(value, "leader_address", report->leader_address, sizeof report->leader_address);
+    mp_get_text(value, "lua", report->lua, sizeof report->lua);
+    mp_get_text(value, "version", report->version, sizeof report->version);
+    mp_get_u64(value, "leaderless_ms", &report->leaderless_ms);
+    mp_get_u64(value, "wall_ms", &report->wall_ms);
     uint32_t count = list_of(value, "servers", &reader);
     for (; count > 0 && report->server_count < HEALTH_SERVERS_MAX && mp_skip(&reader, &item); count--) {
         struct health_server *server = &report->servers[report->server_count++];
-        read_text(item, "id", server->id, sizeof server->id);
-        read_text(item, "address", server->address, sizeof server->address);
-        server->good = read_boolean(item, "good");
-        server->votes = read_boolean(item, "votes");
+        mp_get_text(item, "id", server->id, sizeof server->id);
+        mp_get_text(item, "address", server->address, sizeof server->address);
+        server->good = mp_is_true(item, "good");
+        server->votes = mp_is_true(item, "votes");
     }
     count = list_of(value, "problems", &reader);
     for (; count > 0 && report->problem_count < HEALTH_PROBLEMS_MAX && mp_skip(&reader, &item); count--) {
         struct health_problem *problem = &report->problems[report->problem_count++];
-        read_text(item, "code", problem->code, sizeof problem->code);
-        read_text(item, "id", problem->id, sizeof problem->id);
-        read_text(item, "text", problem->text, sizeof problem->text);
-        problem->disables = read_boolean(item, "disables");
-        problem->notes = read_boolean(item, "note");
+        mp_get_text(item, "code", problem->code, sizeof problem->code);
+        mp_get_text(item, "id", problem->id, sizeof problem->id);
+        mp_get_text(item, "text", problem->text, sizeof problem->text);
+        problem->disables = mp_is_true(item, "disables");
+        problem->notes = mp_is_true(item, "note");
     }
     return report->id[0] != 0;
 }

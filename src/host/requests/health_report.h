@@ -1,7 +1,5 @@
-/*
- * Can the cluster lose a server? The report follows from a list of servers and problems: what one node knows
- * (node/monitor/health.c), or the merged reports of several nodes (`moonclave health`).
- */
+/* A health report says whether the cluster can lose a server. It is evaluated from a list of servers and problems: what
+ * one node knows (node/monitor/health.c), or the merged reports of several nodes (`moonclave health`). */
 #ifndef MOONCLAVE_HOST_REQUESTS_HEALTH_REPORT_H
 #define MOONCLAVE_HOST_REQUESTS_HEALTH_REPORT_H
 
@@ -52,14 +50,15 @@ struct health_report {
     char text[512];    /* one line */
 };
 
-struct health_server *health_report_server(struct health_report *report, const char *id); /* null: none */
-/* Ignored beyond HEALTH_PROBLEMS_MAX. `disables`: the server does not count as good. */
+/* Returns null if there is none. */
+struct health_server *health_report_server(struct health_report *report, const char *id);
+/* Adds a problem, unless there are HEALTH_PROBLEMS_MAX. The flags are those of struct health_problem. */
 void health_report_add(struct health_report *report, const char *code, const char *id, bool disables, bool notes,
                        const char *format, ...) __attribute__((format(printf, 6, 7)));
 void health_report_evaluate(struct health_report *report);
 const char *health_name(enum health health); /* "healthy", "degraded", "unavailable" */
 
-/* To one msgpack map and back; false: not such a map. Reading leaves out the fields of health_report_evaluate. */
+/* These convert to a msgpack map and back. Reading skips the evaluated fields, and returns false for other values. */
 void health_report_write(const struct health_report *report, struct buffer *out);
 bool health_report_read(struct slice value, struct health_report *report);
 

@@ -8,13 +8,16 @@
 #include <stdio.h>
 #include <string.h>
 
-/* The state of all rooms, in one allocation. */
+#define APPLY_BATCH_MIN 8   /* so many entries take much longer to apply than an extra turn does */
+#define APPLY_LONG_US   100 /* so does a slice of this length, because one entry may hold many calls */
+
+/* The parts that struct host points to. They share one allocation with it. */
+/* clang-format off */
 #define PARTS \
-    X(apply) \
-    X(batch) \
-    X(bootstrap) \
-    X(clock) X(deploy) X(front) X(policy) X(restore) X(roster) X(skips) X(snapshots) X(staged) X(system) X(divergence)
-struct whole {
+    X(apply) X(batch) X(bootstrap) X(clock) X(deploy) X(divergence) X(policy) X(requests) X(restore) X(roster) \
+    X(skips) X(snapshots) X(staged) X(system)
+/* clang-format on */
+struct host_parts {
     struct host host; /* first, so that host_free can free it */
 #define X(part) struct part part;
     PARTS
@@ -37,45 +40,47 @@ static void leave(struct host *host)
     host->inside = false;
 }
 
-/* Ready: a member that has applied everything that was committed when it first knew both the leader and the app. */
+/* A member is ready once it has applied everything that was committed when it first knew both the leader and the
+ * app. */
 static void update_ready(struct host *host)
 {
-    bool able = host_runs(host) && !raft_id_none(&host->leader) && host->apply->app_loaded && host->roster->named &&
+    bool able = host_runs(host) && !raft_id_none(&host->leader) && host->apply->app_loaded && host->roster->is_member &&
                 host->stop.stage == STOP_NONE && !host->skips->halted && state_trusted(host);
-    if (able && !host->front->ready_armed) host->front->ready_floor = host->apply->committed;
-    host->front->ready_armed = able;
-    host->ready = able && host->apply->applied >= host->front->ready_floor;
+    if (able && !host->requests->ready_armed) host->requests->ready_floor = host->apply->committed;
+    host->requests->ready_armed = able;
+    host->ready = able && host->apply->applied >= host->requests->ready_floor;
     if (host->ready && !host->settings_compared) settings_compare(host);
 }
 
 static void arm_timer(struct host *host)
 {
     const struct waiter *due = waiters_first_due(&host->waiters);
-    uint64_t at_us = sooner(host->members_wake_us, host->stop.deadline_us);
+    uint64_t at_us = sooner(bootstrap_wakes_us(host), policy_wakes_us(host));
+    at_us = sooner(at_us, sooner(host->roster->hello_again_us, host->stop.deadline_us));
     if (due != NULL) at_us = sooner(at_us, due->wake_us);
-    if (host_runs(host)) at_us = sooner(at_us, sooner(host->raft_deadline_us, watch_wakes_us(host)));
+    if (host_runs(host)) at_us = sooner(at_us, sooner(host->raft_deadline_us, monitor_wakes_us(host)));
     if (host_runs(host)) at_us = sooner(at_us, host->divergence->wake_us);
-    at_us = sooner(at_us, host->snapshots->look_us);
-    at_us = sooner(at_us, host->front->due_us);
-    if (host->front->live != NULL) at_us = sooner(at_us, live_wakes_us(host));
+    at_us = sooner(at_us, host->snapshots->check_us);
+    at_us = sooner(at_us, host->requests->due_us);
+    at_us = sooner(at_us, live_wakes_us(host));
     if (host->stop.stage == STOP_DONE) at_us = 0;
-    if (host->dead || at_us == host->front->timer_us) return;
-    host->front->timer_us = at_us;
+    if (host->dead || at_us == host->requests->timer_us) return;
+    host->requests->timer_us = at_us;
     host->ports.timer(host->ports.context, at_us);
 }
 
 /* ---- the disk ---- */
 
-/* Reported to the core at the end of the turn: many completions make one step and one acknowledgement. */
+/* Completions reach the core at the end of the turn, so that many of them make one step and one acknowledgement. */
 static void report_disk(struct host *host, uint64_t sequence)
 {
     if (sequence <= host->persist_done) return; /* was rolled back with an earlier one */
     host->persist_done = host->persist_noted = sequence;
-    watch_completed(host);
+    monitor_write_ended(host);
     if (!host->disk_full) return;
     host->disk_full = false;
-    watch_room(host, false);
-    host_log(host, LOG_LEVEL_INFO, "there is room on the disk again");
+    event_send_empty(host, EVENT_DISK_RECOVERED);
+    host_log(host, LOG_LEVEL_INFO, "the disk has free space again");
 }
 
 /* The core must hear of the refusal before any other event, so that no new write follows one that was rolled back.
@@ -84,12 +89,12 @@ static void refuse_disk(struct host *host, uint64_t sequence)
 {
     if (sequence <= host->persist_done) return;
     if (!host->disk_full) {
-        host_log(host, LOG_LEVEL_WARN, "the disk is full: nothing can be stored until there is room again");
-        watch_room(host, true);
+        host_log(host, LOG_LEVEL_WARN, "the disk is full: nothing can be stored until space is freed");
+        event_send_empty(host, EVENT_DISK_FULL);
     }
     host->disk_full = host->route_again = true; /* parked requests may have to be refused (submit.c) */
     host->persist_done = host->persist_given;
-    watch_completed(host);
+    monitor_write_ended(host);
     if (!host_runs(host)) return;
     host_step(host, &(struct raft_event){.type = RAFT_EVENT_PERSIST_REFUSED, .persisted = sequence});
     assert(host->persist_done == host->persist_given); /* else a write would overtake those rolled back */
@@ -112,7 +117,6 @@ void host_persisted(struct host *host, uint64_t sequence, enum error_code code, 
 void host_bootstrapped(struct host *host, enum error_code code, const struct error *error)
 {
     if (!enter(host)) return;
-    host->members_us = 0;
     assert(host->bootstrap->stage == BOOTSTRAP_STORING);
     if (code == ERROR_OK) {
         bootstrap_stored(host);
@@ -148,7 +152,7 @@ void host_log_read(struct host *host, uint64_t token, const struct raft_entry *e
 void host_snapshot_done(struct host *host, const struct host_snapshot_report *report)
 {
     if (!enter(host)) return;
-    host_snapshot_reported(host, report);
+    snapshot_reported(host, report);
     leave(host);
 }
 
@@ -162,19 +166,18 @@ void host_hello(struct host *host, struct hello *hello)
         .peers_hash = host->bootstrap->peers_hash,
         .joining = host->bootstrap->joining && host->identity.cluster == 0,
         .member_until = host->roster->member_until,
-        .boot_id = host->life,
+        .boot_id = host->boot_id,
         .platform = host->platform,
         .memory_bytes = host->memory_bytes,
     };
     memcpy(hello->address, host->address, sizeof hello->address);
     if (host->identity.cluster != 0) hello->configuration = buffer_slice(&host->first_configuration);
-    if (host->raft != NULL) loss_tell(host, hello);
+    if (host->raft != NULL) loss_fill_hello(host, hello);
 }
 
 enum error_code host_receive_hello(struct host *host, const struct hello *hello, struct error *error)
 {
     if (!enter(host)) return error_set(error, ERROR_UNAVAILABLE, "this node is stopping");
-    host->members_us = 0;
     enum error_code code = hello_check(host, hello, error);
     if (code == ERROR_OK && host->identity.cluster == 0) code = bootstrap_hello(host, hello, error);
     struct member *member = member_find(host, hello->identity.id);
@@ -183,12 +186,12 @@ enum error_code host_receive_hello(struct host *host, const struct hello *hello,
         host->route_again = true;
     }
     bool known = member != NULL && member->incarnation == hello->identity.incarnation;
-    if (known) member->guest = hello->joining;
-    if (known && code == ERROR_OK) loss_heard(host, member, hello);
-    if (code == ERROR_OK && known) place_hear(host, member, hello);
+    if (known) member->joining = hello->joining;
+    if (known && code == ERROR_OK) loss_on_hello(host, member, hello);
+    if (code == ERROR_OK && known) address_on_hello(host, member, hello);
     bool speaks = host->identity.cluster != 0 || hello->identity.cluster != 0; /* at least one of them is a member */
     if (code == ERROR_OK && !known && speaks) contact_note(host, hello);
-    if (code == ERROR_OK) room_heard(host, hello);
+    if (code == ERROR_OK) members_store_info(host, hello);
     if (code == ERROR_OK && member == NULL) contact_prove_lead(host, hello);
     leave(host);
     return code;
@@ -197,12 +200,11 @@ enum error_code host_receive_hello(struct host *host, const struct hello *hello,
 void host_refused(struct host *host, const struct raft_id *by, enum error_code code, const char *text)
 {
     if (!enter(host)) return;
-    host->members_us = 0;
-    bool blank = host->identity.cluster == 0; /* a member does not believe a peer that refuses it */
-    if (code == ERROR_REMOVED && !blank) host_removed(host, by->text);
-    if (code == ERROR_CONFLICT) place_refused(host, text);
+    bool uninitialized = host->identity.cluster == 0; /* a member does not believe a peer that refuses it */
+    if (code == ERROR_REMOVED && !uninitialized) host_removed(host, by->text);
+    if (code == ERROR_CONFLICT) address_on_conflict(host, text);
     /* A node that asks to join keeps asking: the refusing peer may not know yet that its id was freed. */
-    if (code == ERROR_WIPED && blank && !host->bootstrap->joining)
+    if (code == ERROR_WIPED && uninitialized && !host->bootstrap->joining)
         host_lost_its_data(host, raft_id_none(by) ? "another node" : by->text);
     leave(host);
 }
@@ -212,12 +214,13 @@ void host_receive(struct host *host, const struct identity *from, const struct r
     if (!enter(host)) return;
     bool for_us = is_self(host, message->to.text) && strcmp(message->from.text, from->id) == 0;
     if (message->type == RAFT_TIMEOUT_NOW && state_diverged(host)) for_us = false; /* this node does not take over */
-    if (for_us && host_runs(host) && member_says(host, from, message->type)) {
+    if (for_us && host_runs(host) && member_may_send(host, from, message->type)) {
         contact_heard(host, from->id);
-        if (message->type == RAFT_READ_INDEX_RESULT) host->front->reads.told_ms = message->read_index_result.time_ms;
+        if (message->type == RAFT_READ_INDEX_RESULT)
+            host->requests->reads.leader_time_ms = message->read_index_result.time_ms;
         host_step(host, &(struct raft_event){.type = RAFT_EVENT_RECEIVE, .message = message});
         if (message->type == RAFT_APPEND) host->heard_us = host->now_us;
-        if (message->type == RAFT_APPEND_RESULT) clock_hear(host, message);
+        if (message->type == RAFT_APPEND_RESULT) clocks_on_result(host, message);
     }
     leave(host);
 }
@@ -226,7 +229,7 @@ void host_forwarded(struct host *host, const struct identity *from, uint64_t req
 {
     if (!enter(host)) return;
     struct raft_id id = raft_id_of(from->id);
-    if (member_speaks(host, from) || contact_may_ask(host, from, request)) {
+    if (member_is_accepted(host, from) || contact_may_ask(host, from, request)) {
         contact_heard(host, from->id);
         submit_admit(host, request_id, request, &id);
     }
@@ -245,7 +248,7 @@ void host_receive_state_note(struct host *host, const struct identity *from, str
 {
     if (!enter(host)) return;
     host_now(host);
-    compare_hear(host, from, note);
+    compare_on_note(host, from, note);
     leave(host);
 }
 
@@ -253,20 +256,19 @@ void host_receive_clock_request(struct host *host, const struct identity *from)
 {
     if (!enter(host)) return;
     host_now(host);
-    if (member_speaks(host, from)) live_propose_clock_entry(host);
+    if (member_is_accepted(host, from)) live_propose_clock_entry(host);
     leave(host);
 }
 
 void host_peer_lost(struct host *host, const struct raft_id *id)
 {
     if (!enter(host)) return;
-    host->members_us = 0;
     host_now(host);
     forward_lost(host, id);
     struct member *member = member_find(host, id->text);
     struct contact *contact = contact_find(host, id->text);
-    if (member != NULL) place_lost(host, member);
-    if (contact != NULL) contact->life = 0;
+    if (member != NULL) address_on_disconnect(host, member);
+    if (contact != NULL) contact->boot_id = 0;
     if (host_runs(host) && member != NULL)
         host_step(host, &(struct raft_event){.type = RAFT_EVENT_UNREACHABLE, .peer = *id});
     leave(host);
@@ -312,9 +314,8 @@ void host_cancel(struct host *host, uint64_t request_id)
 void host_policy_decided(struct host *host, uint64_t request_id, struct slice actions, const struct error *problem)
 {
     if (!enter(host)) return;
-    host->members_us = 0;
     host_now(host);
-    policy_hear(host, request_id, actions, problem);
+    policy_on_answer(host, request_id, actions, problem);
     leave(host);
 }
 
@@ -325,14 +326,14 @@ void host_stop(struct host *host)
     leave(host);
 }
 
-/* ---- the life of a host ---- */
+/* ---- starting and freeing ---- */
 
 struct host *host_new(const struct host_options *options, const struct settings *settings,
                       const struct host_ports *ports, const struct machine *machine)
 {
-    struct whole *whole = memory_zero(1, sizeof *whole);
-    struct host *host = &whole->host;
-#define X(part) host->part = &whole->part;
+    struct host_parts *parts = memory_zero(1, sizeof *parts);
+    struct host *host = &parts->host;
+#define X(part) host->part = &parts->part;
     PARTS
 #undef X
     assert(id_valid(options->identity.id) && options->identity.incarnation != 0);
@@ -347,12 +348,12 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->ports = *ports;
     host->machine = *machine;
     host->carry_out = effects_carry_out;
-    host->front->apply_slice_us = options->apply_slice_us;
+    host->requests->apply_slice_us = options->apply_slice_us;
     host->memory_bytes = options->memory_bytes;
     settings_begin(host, options->sources);
     random_init(&host->random, options->seed);
-    host->request_id = random_next(&host->random); /* so that answers to a former process find no waiter */
-    host->life = hash_pair(options->seed, options->identity.incarnation) | 1;
+    host->request_id = random_next(&host->random); /* so that answers to a previous process find no waiter */
+    host->boot_id = hash_pair(options->seed, options->identity.incarnation) | 1;
     waiters_init(&host->waiters);
     system_init(host->system);
     host->apply->timers.due_ms = MACHINE_NEVER;
@@ -365,19 +366,20 @@ struct host *host_new(const struct host_options *options, const struct settings 
 void host_free(struct host *host)
 {
     if (host == NULL) return;
-    watch_deinit(host);
+
     live_close(host);
     reads_deinit(host);
     waiters_deinit(&host->waiters);
     snapshot_deinit(host);
     restore_drop(host);
     apply_deinit(host);
-    skips_deinit(host);
+
     system_deinit(host->system);
     bootstrap_deinit(host);
     if (host->raft != NULL) raft_free(host->raft);
-    blob_unref(host->front->intake);
+
     memory_free(host->batch->entries);
+    memory_free(host->skips->list);
     memory_free(host->roster->members);
     memory_free(host->roster->contacts);
     buffer_deinit(&host->bundle);
@@ -404,63 +406,66 @@ void host_start(struct host *host, const struct raft_durable *durable)
 }
 
 /* Messages and writes leave when a turn ends. So a long slice of entries is applied one turn later, while the disk and
- * the other nodes work. true: more to do. */
+ * the other nodes work. */
 static bool apply_turn(struct host *host, uint64_t until_us)
 {
-    struct front *front = host->front;
+    struct requests *requests = host->requests;
+    if (host->apply->reported >= host->apply->committed) return false;
     bool many = host->apply->committed >= host->apply->applied + APPLY_BATCH_MIN;
-    front->deferred = until_us > 0 && (many || front->applied_long) && !front->deferred;
-    if (front->deferred) return true;
+    requests->deferred = until_us > 0 && (many || requests->applied_long) && !requests->deferred;
+    if (requests->deferred) return true;
     uint64_t began_us = host->now_us;
     bool more = apply_run(host, until_us);
-    front->applied_long = host->now_us - began_us >= APPLY_LONG_US;
+    requests->applied_long = host->now_us - began_us >= APPLY_LONG_US;
     return more;
 }
 
-/*
- * Each room's header says when its parts are due.
- *
- * The order is for speed. Writes and messages go out before the time is spent on applying, and durable writes are
- * reported first, so that messages have the newest commit index.
- */
+/* The order is for speed. Writes and messages go out before the time is spent on applying, and durable writes are
+ * reported first, so that messages have the newest commit index. Each step returns at once if it has no work. */
 bool host_turn(struct host *host)
 {
     if (!enter(host)) return false;
     uint64_t now_us = host_now(host);
-    uint64_t until_us = host->front->apply_slice_us > 0 ? now_us + host->front->apply_slice_us : 0;
-    bool more = false;
-    host->front->arrivals_us = 0;
+    uint64_t until_us = host->requests->apply_slice_us > 0 ? now_us + host->requests->apply_slice_us : 0;
+    host->requests->arrivals_us = 0;
     core_persisted(host);
     clock_follow(host);
-    if (members_due(host)) members_prepare(host);
-    if (expire_due(host)) submit_expire(host);
-    if (disown_due(host)) submit_disown(host);
-    if (route_due(host)) submit_route(host);
-    if (propose_due(host)) propose_turn(host);
-    if (members_due(host)) members_act(host);
-    if (host->waiters.lists[WAITER_QUERY].first != NULL) reads_ask(host);
-    if (apply_due(host)) more |= apply_turn(host, until_us);
-    host->front->due_us = timers_due(host) ? timers_turn(host) : 0;
-    if (compare_due(host)) more |= compare_turn(host);
-    if (reads_due(host)) more |= reads_run(host, until_us);
-    if (host->front->live != NULL) more |= live_turn(host, until_us);
-    if (snapshot_due(host)) more |= snapshot_turn(host);
-    if (host->apply->sweeps) more |= restore_sweep(host);
-    if (members_due(host)) members_settle(host);
-    if (host->stop.stage != STOP_NONE) stop_turn(host);
-    if (host->waiters.lists[WAITER_ANSWERED].first != NULL) submit_tell(host);
+    clocks_turn(host); /* before routing, because a leader takes commands only when it knows the time */
+    bootstrap_turn(host);
+
+    submit_expire(host);
+    submit_abandon_proposals(host);
+    submit_route(host);
+    propose_turn(host);
+    bootstrap_app(host);
+    admin_turn(host);
+    policy_turn(host);
+    reads_ask(host);
+
+    bool more = apply_turn(host, until_us);
+    host->requests->due_us = timers_turn(host);
+    more |= compare_turn(host);
+    more |= reads_run(host, until_us);
+    more |= live_turn(host, until_us);
+    more |= snapshot_turn(host);
+    more |= restore_sweep(host);
+
+    members_turn(host);
+    admin_transfers(host);
+    stop_turn(host);
+    submit_send_refusals(host);
     update_ready(host);
-    watch_turn(host);
+    monitor_turn(host);
     arm_timer(host);
-    more |= route_due(host); /* requests that admin_turn routes again have arrived after submit_route */
     leave(host);
-    return more && !host->dead;
+    /* Steps after submit_route may have returned requests for routing. */
+    return (more || host->route_again || host->waiters.lists[WAITER_ARRIVED].count > 0) && !host->dead;
 }
 
 void host_timer(struct host *host)
 {
     if (!enter(host)) return;
-    host->front->timer_us = 0;
+    host->requests->timer_us = 0;
     uint64_t now_us = host_now(host);
     if (host_runs(host) && host->raft_deadline_us > 0 && now_us >= host->raft_deadline_us) {
         host->raft_deadline_us = 0;

@@ -22,7 +22,7 @@
 #include <string.h>
 
 #define PACE_US   20000
-#define TICK_US   80000   /* after that pause: the time may stand still for so long */
+#define TICK_US   80000   /* how long the time may stand still after that pause */
 #define UNUSED_US 1000000 /* a view outlives its last request, because the next one usually follows */
 #define SLOTS     16384
 
@@ -30,7 +30,7 @@ enum view_stage {
     VIEW_DUE,     /* dirty, and runs as soon as possible */
     VIEW_RESTING, /* has just run */
     VIEW_IDLE,    /* not dirty, and requests wait */
-    VIEW_TIMED,   /* the same, and the time matters */
+    VIEW_TIMED,   /* not dirty, requests wait, and the result depends on the time */
     VIEW_UNUSED,  /* no request waits */
     VIEW_STAGES
 };
@@ -39,9 +39,9 @@ struct view {
     struct state_reader reader; /* first, so that `touched` finds the view */
     struct waiter_list waiters;
     struct view *next, **back; /* in the queue of its stage */
-    struct view *beside;       /* in its slot */
+    struct view *beside;       /* the next view in its hash slot */
     enum view_stage stage;
-    uint64_t since_us; /* in that stage */
+    uint64_t since_us; /* when it entered that stage */
     bool dirty, timed;
     enum error_code code;
     struct blob *result; /* null: it has not run yet */
@@ -58,13 +58,10 @@ struct live {
         struct view *first, **end;
     } queues[VIEW_STAGES];
     size_t count, bytes;
-    raft_index applied; /* as the views know them */
+    raft_index applied; /* the applied index and epoch that the views know */
     uint64_t epoch;
-    uint64_t ticked_us;  /* when this node last asked for a clock entry */
-    bool hurries;        /* a first result waits for one */
-    struct buffer reply; /* the last one, which the next request often gets too */
-    struct live_tag reply_tag;
-    bool reply_changed;
+    uint64_t ticked_us; /* when this node last asked for a clock entry */
+    bool urgent;        /* a first result waits for a clock entry */
     struct view *slots[SLOTS];
 };
 
@@ -78,7 +75,7 @@ static void dequeue(struct live *live, struct view *view)
 
 static void move(struct host *host, struct view *view, enum view_stage stage)
 {
-    struct live *live = host->front->live;
+    struct live *live = host->requests->live;
     if (view->back != NULL) dequeue(live, view);
     view->stage = stage;
     view->since_us = host->now_us;
@@ -106,7 +103,7 @@ static void touched(void *host, struct state_reader *reader)
 
 static struct view **find(struct host *host, struct slice query)
 {
-    struct view **at = &host->front->live->slots[hash_seeded(query.data, query.size, host->life) % SLOTS];
+    struct view **at = &host->requests->live->slots[hash_seeded(query.data, query.size, host->boot_id) % SLOTS];
     while (*at != NULL && !slice_equal((*at)->query, query)) at = &(*at)->beside;
     return at;
 }
@@ -115,16 +112,16 @@ static struct view *view_new(struct host *host, struct slice query)
 {
     struct view *view = memory_zero(1, sizeof *view + query.size);
     view->query = slice_of(memcpy(view + 1, query.data, query.size), query.size);
-    view->reader.readers = &host->front->live->readers;
+    view->reader.readers = &host->requests->live->readers;
     view->dirty = true;
-    host->front->live->count++;
+    host->requests->live->count++;
     move(host, view, VIEW_DUE);
     return view;
 }
 
 static void view_free(struct host *host, struct view *view)
 {
-    struct live *live = host->front->live;
+    struct live *live = host->requests->live;
     *find(host, view->query) = view->beside;
     dequeue(live, view);
     live->count--;
@@ -141,7 +138,7 @@ static void observe(struct host *host, const struct state_observer *observer)
 
 static void live_open(struct host *host)
 {
-    struct live *live = host->front->live = memory_zero(1, sizeof *live);
+    struct live *live = host->requests->live = memory_zero(1, sizeof *live);
     for (int stage = 0; stage < VIEW_STAGES; stage++) live->queues[stage].end = &live->queues[stage].first;
     state_readers_init(&live->readers, touched, host);
     live->epoch = host->apply->epoch;
@@ -154,10 +151,11 @@ static void set_deadline(struct host *host, struct waiter *waiter, uint64_t dead
     waiter_wake_at(&host->waiters, waiter, deadline_us);
 }
 
-/* Requests are routed again. They are refused if this node cannot serve them within the usual time. */
+/* Frees all views. Their requests are routed again, and refused if this node cannot serve them within the usual
+ * time. */
 void live_close(struct host *host)
 {
-    struct live *live = host->front->live;
+    struct live *live = host->requests->live;
     if (live == NULL) return;
     for (int stage = 0; stage < VIEW_STAGES; stage++) {
         for (struct view *view; (view = live->queues[stage].first) != NULL; view_free(host, view)) {
@@ -167,29 +165,28 @@ void live_close(struct host *host)
     }
     observe(host, NULL);
     state_readers_deinit(&live->readers);
-    buffer_deinit(&live->reply);
     memory_free(live);
-    host->front->live = NULL;
+    host->requests->live = NULL;
 }
 
 /* ---- this node ---- */
 
-static uint64_t cut_off_us(const struct host *host) /* when, unless the leader is heard; 0: never */
+static uint64_t cut_off_us(const struct host *host) /* Returns when this node counts as cut off. */
 {
     return host->role == RAFT_LEADER ? 0 : host->heard_us + timeouts_us(host, 2);
 }
 
-/* Does this node's state follow the cluster's? */
+/* Returns whether this node's state follows the cluster's. */
 static bool follows(const struct host *host)
 {
     return host->ready && host->stop.stage == STOP_NONE && state_trusted(host) && !restoring(host) &&
-           (host->role == RAFT_LEADER || (host->now_us < cut_off_us(host) && !disk_stands(host)));
+           (host->role == RAFT_LEADER || (host->now_us < cut_off_us(host) && !disk_blocked(host)));
 }
 
-/* Takes in what the observer of the state does not report. May close all views. */
+/* Handles the changes that the observer of the state does not report. May close all views. */
 static void catch_up(struct host *host)
 {
-    struct live *live = host->front->live;
+    struct live *live = host->requests->live;
     if (live->epoch != host->apply->epoch || !follows(host)) {
         live_close(host);
     } else if (live->applied != host->apply->applied) {
@@ -208,28 +205,29 @@ void live_propose_clock_entry(struct host *host)
 
 static void tick(struct host *host)
 {
-    host->front->live->ticked_us = host->now_us;
-    host->front->live->hurries = false;
+    host->requests->live->ticked_us = host->now_us;
+    host->requests->live->urgent = false;
     if (host->role == RAFT_LEADER)
         live_propose_clock_entry(host);
     else if (member_find(host, host->leader.text) != NULL && !is_self(host, host->leader.text))
         host->ports.send_clock_request(host->ports.context, &host->leader);
 }
 
-static uint64_t tick_us(const struct live *live) /* when to ask next; 0: never */
+static uint64_t tick_us(const struct live *live) /* Returns when to ask for the next clock entry. */
 {
     const struct view *view = live->queues[VIEW_TIMED].first;
     return view == NULL ? 0 : TICK_US + (view->since_us > live->ticked_us ? view->since_us : live->ticked_us);
 }
 
-/* As in reads.c, a first result must not be behind the time. true: the view runs again after the next entry. */
-static bool awaits_time(struct host *host, struct view *view, uint64_t least_ms)
+/* As in reads.c, a first result must not be behind the time. Returns true if the view runs again after the next
+ * entry. */
+static bool awaits_time(struct host *host, struct view *view, uint64_t min_ms)
 {
-    if ((host->system->clock_ms >= least_ms || !view->timed) && host->apply->timers.due_ms > least_ms) return false;
+    if ((host->system->clock_ms >= min_ms || !view->timed) && host->apply->timers.due_ms > min_ms) return false;
     state_reading = &view->reader;
     if (!view->timed) state_read_anything();
     state_reading = NULL;
-    view->timed = host->front->live->hurries = true;
+    view->timed = host->requests->live->urgent = true;
     return true;
 }
 
@@ -237,7 +235,7 @@ static bool awaits_time(struct host *host, struct view *view, uint64_t least_ms)
 
 static uint32_t origin_of(const struct host *host)
 {
-    return (uint32_t)(host->life >> 32);
+    return (uint32_t)(host->boot_id >> 32);
 }
 
 /* The applied index as the app sees it in ctx.index, so that clients can compare it with the app's revisions. */
@@ -246,9 +244,8 @@ static uint64_t shown_index(const struct host *host)
     return host->system->fence_offset + host->apply->applied;
 }
 
-static void tell(struct host *host, const struct view *view, struct waiter *waiter)
+static void send_result(struct host *host, const struct view *view, struct waiter *waiter)
 {
-    struct live *live = host->front->live;
     struct slice result = slice_of(view->result->data, view->result->size);
     if (view->code != ERROR_OK && view->code != ERROR_REJECTED && view->code != ERROR_COMMAND_FAILED) {
         answer(host, waiter, view->code, result); /* no change of the state would help */
@@ -256,27 +253,22 @@ static void tell(struct host *host, const struct view *view, struct waiter *wait
     }
     const struct live_tag tag = {view->dirty ? view->index : shown_index(host), view->hash, origin_of(host)};
     bool changed = waiter->live_hash != view->hash;
-    if (tag.index != live->reply_tag.index || tag.hash != live->reply_tag.hash || changed != live->reply_changed) {
-        live->reply_tag = tag;
-        live->reply_changed = changed;
-        buffer_clear(&live->reply);
-        struct mp_map map = mp_map_begin(&live->reply);
-        mp_put_boolean(&map, "changed", changed);
-        if (changed && view->code != ERROR_OK) mp_write_raw(mp_put(&map, "error"), result);
-        mp_put_u64(&map, "index", tag.index);
-        if (changed && view->code == ERROR_OK) mp_write_raw(mp_put(&map, "result"), result);
-        live_tag_write(mp_put(&map, "tag"), &tag);
-    }
-    answer(host, waiter, ERROR_OK, buffer_slice(&live->reply));
+    struct mp_map map = scratch_map(host);
+    mp_put_boolean(&map, "changed", changed);
+    if (changed && view->code != ERROR_OK) mp_write_raw(mp_put(&map, "error"), result);
+    mp_put_u64(&map, "index", tag.index);
+    if (changed && view->code == ERROR_OK) mp_write_raw(mp_put(&map, "result"), result);
+    live_tag_write(mp_put(&map, "tag"), &tag);
+    answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }
 
-/* The view is not dirty. */
+/* Answers the request from a view that is not dirty, or lets it wait for a change. */
 static void offer(struct host *host, struct view *view, struct waiter *waiter)
 {
     view->index = shown_index(host);
-    if (awaits_time(host, view, waiter->live_least_ms)) return;
+    if (awaits_time(host, view, waiter->live_min_ms)) return;
     if (waiter->live_hash != view->hash || host->now_us >= waiter->live_until_us)
-        tell(host, view, waiter);
+        send_result(host, view, waiter);
     else if (waiter->deadline_us != waiter->live_until_us)
         set_deadline(host, waiter, waiter->live_until_us);
 }
@@ -310,18 +302,18 @@ void live_route(struct host *host, struct waiter *waiter)
     }
 }
 
-void live_join(struct host *host, struct waiter *waiter, uint64_t least_ms)
+void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
     if (!follows(host)) {
         arrive_again(host, waiter);
         return;
     }
-    if (host->front->live != NULL) catch_up(host);
-    if (host->front->live == NULL) live_open(host);
+    if (host->requests->live != NULL) catch_up(host);
+    if (host->requests->live == NULL) live_open(host);
     struct view **at = find(host, waiter->body.bytes);
     if (*at == NULL) *at = view_new(host, waiter->body.bytes);
     struct view *view = *at;
-    waiter->live_least_ms = least_ms < MACHINE_NEVER - 1 ? least_ms : host->system->clock_ms + 1;
+    waiter->live_min_ms = min_ms < MACHINE_NEVER - 1 ? min_ms : host->system->clock_ms + 1;
     waiter_move_to(&host->waiters, waiter, WAITER_WATCHING, &view->waiters);
     if (!view->dirty) offer(host, view, waiter);
     settle(host, view);
@@ -333,7 +325,7 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
     if (!answers)
         waiter_free(&host->waiters, waiter);
     else if (view->result != NULL && waiter->live_hash == view->hash)
-        tell(host, view, waiter);
+        send_result(host, view, waiter);
     else
         answer_error(host, waiter, ERROR_UNAVAILABLE, "this node was too busy to run the query in time: try again");
     settle(host, view);
@@ -352,7 +344,7 @@ static void refuse(struct host *host, struct view *view)
 
 static void run(struct host *host, struct view *view)
 {
-    struct live *live = host->front->live;
+    struct live *live = host->requests->live;
     struct buffer *reply = &host->apply->reply;
     buffer_clear(reply);
     state_reading = &view->reader;
@@ -385,7 +377,7 @@ static void run(struct host *host, struct view *view)
     settle(host, view);
 }
 
-/* When the first view has been in the stage for so long; 0: there is none. */
+/* Returns when the first view of the stage will have been in it for lasts_us, or 0 if there is none. */
 static uint64_t ends_us(const struct live *live, enum view_stage stage, uint64_t lasts_us)
 {
     return live->queues[stage].first != NULL ? live->queues[stage].first->since_us + lasts_us : 0;
@@ -393,8 +385,8 @@ static uint64_t ends_us(const struct live *live, enum view_stage stage, uint64_t
 
 bool live_turn(struct host *host, uint64_t until_us)
 {
-    catch_up(host);
-    struct live *live = host->front->live;
+    if (host->requests->live != NULL) catch_up(host);
+    struct live *live = host->requests->live;
     struct view *view;
     if (live == NULL) return false;
     while ((view = live->queues[VIEW_RESTING].first) != NULL && host->now_us >= view->since_us + PACE_US)
@@ -405,7 +397,7 @@ bool live_turn(struct host *host, uint64_t until_us)
         run(host, view);
         if (until_us > 0 && host_now(host) >= until_us) break;
     }
-    if (live->hurries || (tick_us(live) != 0 && host->now_us >= tick_us(live))) tick(host);
+    if (live->urgent || (tick_us(live) != 0 && host->now_us >= tick_us(live))) tick(host);
     bool more = live->queues[VIEW_DUE].first != NULL && reads_may_run(host);
     if (live->count == 0) live_close(host);
     return more;
@@ -413,7 +405,8 @@ bool live_turn(struct host *host, uint64_t until_us)
 
 uint64_t live_wakes_us(const struct host *host)
 {
-    const struct live *live = host->front->live;
+    const struct live *live = host->requests->live;
+    if (live == NULL) return 0;
     if (!host->ready) return host->now_us;
     uint64_t at_us = sooner(ends_us(live, VIEW_RESTING, PACE_US), ends_us(live, VIEW_UNUSED, UNUSED_US));
     return sooner(at_us, sooner(tick_us(live), cut_off_us(host)));
@@ -421,5 +414,5 @@ uint64_t live_wakes_us(const struct host *host)
 
 size_t live_views(const struct host *host)
 {
-    return host->front->live != NULL ? host->front->live->count : 0;
+    return host->requests->live != NULL ? host->requests->live->count : 0;
 }

@@ -35,18 +35,17 @@ static struct round *round_new(struct reads *reads)
     return round;
 }
 
-/* One round for all queries of this mode. A follower asks the leader for the index. */
+/* Starts one round for all queries of this mode. A follower asks the leader for the index. */
 static void ask(struct host *host, enum raft_read_mode mode)
 {
     struct waiter_list *queries = &host->waiters.lists[WAITER_QUERY];
-    if (!host_runs(host)) return;
     struct round *round = NULL;
     struct waiter *next;
     for (struct waiter *waiter = queries->first; waiter != NULL; waiter = next) {
         next = waiter->next;
         bool lease = waiter->consistency == CONSISTENCY_LEASE && host->settings.leases != 0;
         if (lease != (mode == RAFT_READ_LEASE)) continue;
-        if (round == NULL) round = round_new(&host->front->reads);
+        if (round == NULL) round = round_new(&host->requests->reads);
         host->counters.reads++;
         waiter_move_to(&host->waiters, waiter, WAITER_READING, &round->waiters);
     }
@@ -63,6 +62,7 @@ static void ask(struct host *host, enum raft_read_mode mode)
 
 void reads_ask(struct host *host)
 {
+    if (host->waiters.lists[WAITER_QUERY].count == 0 || !host_runs(host)) return;
     ask(host, RAFT_READ_LEASE);
     ask(host, RAFT_READ_ROUND);
 }
@@ -70,7 +70,7 @@ void reads_ask(struct host *host)
 void reads_deinit(struct host *host)
 {
     struct round *next;
-    for (struct round *round = host->front->reads.first; round != NULL; round = next) {
+    for (struct round *round = host->requests->reads.first; round != NULL; round = next) {
         next = round->next;
         memory_free(round);
     }
@@ -88,47 +88,47 @@ static struct round *round_find(struct reads *reads, uint64_t context)
 
 void reads_ready(struct host *host, const struct raft_effect *effect)
 {
-    struct round *round = round_find(&host->front->reads, effect->read.context);
+    struct round *round = round_find(&host->requests->reads, effect->read.context);
     round->answered = true;
     round->index = effect->read.index;
-    if (host->role != RAFT_LEADER) round->time_ms = host->front->reads.told_ms;
-    histogram_observe(&host->watch.timings.read_round, host->now_us - round->asked_us);
+    if (host->role != RAFT_LEADER) round->time_ms = host->requests->reads.leader_time_ms;
+    histogram_observe(&host->monitor.timings.read_round, host->now_us - round->asked_us);
 }
 
 /* The queries are parked; a change of role routes them again at once. */
 void reads_failed(struct host *host, const struct raft_effect *effect)
 {
-    struct round *round = round_find(&host->front->reads, effect->read.context);
+    struct round *round = round_find(&host->requests->reads, effect->read.context);
     round->answered = true;
     while (round->waiters.first != NULL) park(host, round->waiters.first, retry_at(host));
 }
 
 void reads_abandon(struct host *host)
 {
-    for (struct round *round = host->front->reads.first; round != NULL; round = round->next) {
+    for (struct round *round = host->requests->reads.first; round != NULL; round = round->next) {
         while (round->waiters.first != NULL) answer_later(host, round->waiters.first, ERROR_SHUTTING_DOWN, NULL);
     }
 }
 
 /* ---- running queries ---- */
 
-/* The time that the state should have reached for this round. If that is not known, no time is late enough. */
-static uint64_t least_time(const struct host *host, struct round *round)
+/* Returns the time that the state must have reached for this round. If that is not known, no time is late enough. */
+static uint64_t min_time(const struct host *host, struct round *round)
 {
     if (round->time_ms == 0) round->time_ms = clock_sure_ms(host);
     return round->time_ms > SLACK_MS ? round->time_ms - SLACK_MS : MACHINE_NEVER - 1;
 }
 
 /* The query joins a round that is confirmed already. If the clock entry gets lost, the query is routed again. */
-static void await_time(struct host *host, struct waiter *waiter, uint64_t least_ms)
+static void await_time(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
-    raft_index index = least_ms <= clock_sure_ms(host) ? propose_time(host, least_ms) : 0;
-    struct round *round = host->front->reads.last;
+    raft_index index = min_ms <= clock_sure_ms(host) ? propose_time(host, min_ms) : 0;
+    struct round *round = host->requests->reads.last;
     if (index != 0) {
-        if (round->index != index || round->time_ms != least_ms + SLACK_MS) round = round_new(&host->front->reads);
+        if (round->index != index || round->time_ms != min_ms + SLACK_MS) round = round_new(&host->requests->reads);
         round->answered = true;
         round->index = index;
-        round->time_ms = least_ms + SLACK_MS;
+        round->time_ms = min_ms + SLACK_MS;
         waiter_move_to(&host->waiters, waiter, WAITER_READING, &round->waiters);
         waiter_wake_at(&host->waiters, waiter, host->now_us + timeouts_us(host, 2));
     } else if (host->role == RAFT_LEADER || waiter->remote) {
@@ -138,7 +138,7 @@ static void await_time(struct host *host, struct waiter *waiter, uint64_t least_
     }
 }
 
-static void run_query(struct host *host, struct waiter *waiter, uint64_t least_ms)
+static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
     if (snapshot_is_asked(waiter)) { /* a backup: this node has applied everything that it must contain */
         snapshot_ask(host, waiter);
@@ -153,12 +153,12 @@ static void run_query(struct host *host, struct waiter *waiter, uint64_t least_m
         return;
     }
     if (waiter->live) {
-        live_join(host, waiter, least_ms);
+        live_join(host, waiter, min_ms);
         return;
     }
-    bool old = host->system->clock_ms < least_ms && host->machine.saw_time != NULL;
-    if (host->apply->timers.due_ms <= least_ms) {
-        await_time(host, waiter, least_ms);
+    bool old = host->system->clock_ms < min_ms && host->machine.saw_time != NULL;
+    if (host->apply->timers.due_ms <= min_ms) {
+        await_time(host, waiter, min_ms);
         return;
     }
     struct buffer *reply = &host->apply->reply;
@@ -167,16 +167,16 @@ static void run_query(struct host *host, struct waiter *waiter, uint64_t least_m
     if (code == ERROR_INTERNAL)
         machine_failed(host, host->apply->applied);
     else if (old && host->machine.saw_time(host->machine.context))
-        await_time(host, waiter, least_ms);
+        await_time(host, waiter, min_ms);
     else
         answer(host, waiter, code, buffer_slice(reply));
 }
 
-/* Runs at least one query, then more until the time is over. true: some are left. */
-static bool run_list(struct host *host, struct waiter_list *list, uint64_t least_ms, uint64_t until_us)
+/* Runs at least one query, then more until the time is over. Returns true if some are left. */
+static bool run_list(struct host *host, struct waiter_list *list, uint64_t min_ms, uint64_t until_us)
 {
     while (list->first != NULL) {
-        run_query(host, list->first, least_ms);
+        run_query(host, list->first, min_ms);
         if (host->dead) return false;
         if (until_us > 0 && host_now(host) >= until_us) break;
     }
@@ -187,7 +187,7 @@ static bool run_list(struct host *host, struct waiter_list *list, uint64_t least
  * the leader can answer the queries; but a backup must be of this node. */
 static void leave_unreachable(struct host *host)
 {
-    for (struct round *round = host->front->reads.first; round != NULL; round = round->next) {
+    for (struct round *round = host->requests->reads.first; round != NULL; round = round->next) {
         if (!round->answered || round->index <= host->apply->applied) continue;
         struct waiter *next;
         for (struct waiter *waiter = round->waiters.first; waiter != NULL; waiter = next) {
@@ -220,14 +220,16 @@ static void rounds_sweep(struct reads *reads)
 
 bool reads_run(struct host *host, uint64_t until_us)
 {
-    if (!reads_may_run(host)) return false;
+    bool any = host->requests->reads.first != NULL || host->waiters.lists[WAITER_STALE].count > 0;
+    if (!any || !reads_may_run(host)) return false;
     bool more = run_list(host, &host->waiters.lists[WAITER_STALE], 0, until_us);
-    for (struct round *round = host->front->reads.first; round != NULL && !more && !host->dead; round = round->next) {
+    for (struct round *round = host->requests->reads.first; round != NULL && !more && !host->dead;
+         round = round->next) {
         if (round->answered && round->index <= host->apply->applied)
-            more = run_list(host, &round->waiters, least_time(host, round), until_us);
+            more = run_list(host, &round->waiters, min_time(host, round), until_us);
     }
-    bool behind = host->role != RAFT_LEADER && (disk_stands(host) || state_diverged(host));
+    bool behind = host->role != RAFT_LEADER && (disk_blocked(host) || state_diverged(host));
     if (host->skips->halted || behind) leave_unreachable(host);
-    rounds_sweep(&host->front->reads);
+    rounds_sweep(&host->requests->reads);
     return more;
 }

@@ -1,99 +1,71 @@
-/*
- * The last room, where requests come in and effects go out. host.c has all calls from outside and host_turn.
- */
+/* Where requests come in and effects go out. host.c has all calls from outside, and host_turn. */
 #ifndef MOONCLAVE_HOST_REQUESTS_REQUESTS_H
 #define MOONCLAVE_HOST_REQUESTS_REQUESTS_H
 
 #include "host/members/members.h"
 
-/* ---- reads.c ---- */
-#define SLACK_MS 10 /* by which the time in a query may be behind */
-struct round;
+#define SLACK_MS 10 /* how far the time that a query sees may be behind */
+
 struct reads {
-    struct round *first, *last; /* in the order asked */
+    struct round *first, *last; /* read rounds, in the order asked */
     uint64_t context;           /* the last one used */
-    uint64_t told_ms;           /* the time in the leader's last answer to this follower */
+    uint64_t leader_time_ms;    /* the time in the leader's last answer to this follower */
 };
 
-void reads_ask(struct host *host);
-void reads_ready(struct host *host, const struct raft_effect *effect);
-void reads_failed(struct host *host, const struct raft_effect *effect);
-bool reads_run(struct host *host, uint64_t until_us); /* true: more to do */
-void reads_abandon(struct host *host);                /* refuses all, because this node stops */
-void reads_deinit(struct host *host);
-
-/* ---- live.c ---- */
-void live_admit(struct host *host, struct waiter *waiter); /* makes a LIVE request a query with `live` set */
-void live_route(struct host *host, struct waiter *waiter);
-void live_join(struct host *host, struct waiter *waiter, uint64_t least_ms); /* where another query would run */
-void live_leave(struct host *host, struct waiter *waiter, bool answers);     /* WATCHING, and overdue or cancelled */
-void live_propose_clock_entry(struct host *host); /* on the leader, unless the replicated time is recent */
-void live_close(struct host *host);
-size_t live_views(const struct host *host);
-/* Only while front->live is set: */
-bool live_turn(struct host *host, uint64_t until_us); /* true: more to do */
-uint64_t live_wakes_us(const struct host *host);
-
-#define APPLY_BATCH_MIN 8   /* entries that take much longer to apply than an extra turn does */
-#define APPLY_LONG_US   100 /* ... or the time that the last slice took, because one entry may hold many calls */
-
-struct front {
+struct requests {
     size_t apply_slice_us;
-    bool applied_long;    /* for APPLY_LONG_US */
+    bool applied_long;    /* the last slice of applying took APPLY_LONG_US or more */
     bool deferred;        /* the last turn has left its entries to this one */
-    uint64_t arrivals_us; /* of the first request in this turn; 0: none yet */
+    uint64_t arrivals_us; /* when the first request of this turn arrived; 0: none has yet */
     uint64_t timer_us;    /* as last passed to ports.timer */
-    uint64_t due_us;      /* when a timer of the app needs a turn; 0: never */
-    struct blob *intake;  /* holds small bodies */
-    size_t intake_used;
+    uint64_t due_us;      /* when a timer of the app needs a turn */
     struct reads reads;
     struct live *live; /* null: there are no live queries */
-    bool ready_armed;
+    bool ready_armed;  /* the node is ready once it has applied ready_floor */
     raft_index ready_floor;
 };
 
-/* ---- effects.c ---- */
-void effects_carry_out(struct host *host, const struct raft_effects *effects);
+/* Returns false while the machine has failed or its state is incomplete. */
+static inline bool reads_may_run(const struct host *host)
+{
+    return !host->dead && !restoring(host) && !half_applied(host);
+}
 
-/* ---- submit.c: arrivals, routing ---- */
-struct waiter *submit_admit(struct host *host, uint64_t request_id, const struct request *request,
-                            const struct raft_id *from); /* `from` null: a client of this node */
-void submit_disown(struct host *host);                   /* its own proposals, when a former leader cannot apply them */
+/* ---- reads.c ---- */
+void reads_ask(struct host *host); /* Starts a read round for the queries of this turn. */
+void reads_ready(struct host *host, const struct raft_effect *effect);
+void reads_failed(struct host *host, const struct raft_effect *effect);
+bool reads_run(struct host *host, uint64_t until_us); /* Runs a slice of queries. Returns true if more can run. */
+void reads_abandon(struct host *host);                /* Refuses all queries in rounds, because this node stops. */
+void reads_deinit(struct host *host);
+
+/* ---- live.c ---- */
+void live_admit(struct host *host, struct waiter *waiter); /* Turns a LIVE request into a query with `live` set. */
+void live_route(struct host *host, struct waiter *waiter);
+void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms); /* Called where a plain query would run. */
+void live_leave(struct host *host, struct waiter *waiter, bool answers);   /* Ends an overdue or cancelled request. */
+void live_propose_clock_entry(struct host *host); /* A leader proposes one unless the replicated time is recent. */
+void live_close(struct host *host);
+size_t live_views(const struct host *host);
+bool live_turn(struct host *host, uint64_t until_us);
+uint64_t live_wakes_us(const struct host *host);
+
+/* ---- submit.c ---- */
+/* Makes a waiter with a copy of the request. `from` is the node that forwarded it, or null for a local client. */
+void submit_admit(struct host *host, uint64_t request_id, const struct request *request, const struct raft_id *from);
+void submit_abandon_proposals(struct host *host);
 void submit_route(struct host *host);
 void submit_expire(struct host *host);
-void submit_tell(struct host *host); /* sends the noted refusals */
+void submit_send_refusals(struct host *host); /* Sends what answer_later has noted. */
 
 /* ---- forward.c ---- */
 void forward_or_park(struct host *host, struct waiter *waiter);
 void forward_answered(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply);
-void forward_lost(struct host *host, const struct raft_id *id);
-void forward_reconsider(struct host *host); /* sends again what a former leader has not answered */
+void forward_lost(struct host *host, const struct raft_id *id); /* Called when the connection to that node breaks. */
+void forward_reconsider(struct host *host); /* Sends again what a previous leader has not answered. */
 
-/* ---- stop.c ---- */
+/* ---- effects.c, stop.c ---- */
+void effects_carry_out(struct host *host, const struct raft_effects *effects);
 void stop_turn(struct host *host);
-
-/* ---- when this room has work in a turn ---- */
-
-static inline bool expire_due(const struct host *host)
-{
-    const struct waiter *first = waiters_first_due(&host->waiters);
-    return first != NULL && first->wake_us <= host->now_us;
-}
-static inline bool disown_due(const struct host *host)
-{
-    return host->role != RAFT_LEADER && host->waiters.lists[WAITER_PROPOSED].count > 0;
-}
-static inline bool route_due(const struct host *host)
-{
-    return host->route_again || host->waiters.lists[WAITER_ARRIVED].count > 0;
-}
-static inline bool reads_may_run(const struct host *host) /* the machine may have failed or be incomplete */
-{
-    return !host->dead && !restoring(host) && !midway(host);
-}
-static inline bool reads_due(const struct host *host)
-{
-    return host->front->reads.first != NULL || host->waiters.lists[WAITER_STALE].count > 0;
-}
 
 #endif

@@ -1,7 +1,5 @@
-/* The status of this node and the list of members. README.md lists the keys. */
+/* The status of this node and the list of members. The guide (http.md) lists the keys. */
 #include "host/requests/requests.h"
-
-#include "base/msgpack/mp.h"
 
 const struct raft *host_raft(const struct host *host)
 {
@@ -29,7 +27,7 @@ static void write_timers(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "run", host->counters.timers_run);
 }
 
-/* As counted for state_bytes_max; 0: not known. */
+/* Returns the size of the state as counted for state_bytes_max, or 0 if it is not known. */
 static uint64_t bytes_held(const struct host *host)
 {
     bool known = host->apply->app_loaded && host->machine.bytes != NULL;
@@ -70,7 +68,7 @@ static void write_configuration(const struct raft_configuration *configuration, 
     }
 }
 
-/* Milliseconds since the last contact with a leader: 0 only on the leader, and nil if there was no contact. */
+/* Writes the milliseconds since the last contact with a leader: 0 only on the leader, and nil without any contact. */
 static void write_last_contact(const struct host *host, struct buffer *out)
 {
     uint64_t now_us = host->ports.now_us(host->ports.context);
@@ -101,7 +99,7 @@ static void write_counters(const struct host_counters *counters, struct buffer *
     mp_put_u64(&map, "transfers", counters->transfers);
 }
 
-/* On a leader: the state of replication to each peer. */
+/* Writes the progress of replication to each peer. Only a leader has peers. */
 static void write_peers(const struct host *host, const struct raft_status *status, struct buffer *out)
 {
     mp_write_array(out, (uint32_t)status->peer_count);
@@ -118,7 +116,7 @@ static void write_peers(const struct host *host, const struct raft_status *statu
     }
 }
 
-/* What is kept for retries: the same on every node at the same index. */
+/* Writes what is kept for retries, which is equal on all nodes at the same index. */
 static void write_sessions(const struct sessions *sessions, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
@@ -128,7 +126,7 @@ static void write_sessions(const struct sessions *sessions, struct buffer *out)
     mp_put_u64(&map, "open", sessions->count);
 }
 
-/* The newest snapshot, the log since then, and snapshots in progress. */
+/* Writes the newest snapshot, the log since then, and snapshots in progress. */
 static void write_snapshot(const struct host *host, const struct raft_status *status, struct buffer *out)
 {
     const struct snapshots *snapshots = host->snapshots;
@@ -144,7 +142,7 @@ static void write_snapshot(const struct host *host, const struct raft_status *st
     mp_put_u64(&map, "term", status->snapshot_term);
 }
 
-/* Where the newest terms begin in the log, to compare two logs. */
+/* Writes where the newest terms begin in the log, so that two logs can be compared. */
 static void write_terms(const struct host *host, struct buffer *out)
 {
     struct raft_term_run runs[16];
@@ -173,10 +171,10 @@ void host_status(const struct host *host, struct buffer *out)
     write_clock(host, host->identity.id, mp_put(&map, "clock_off_ms"));
     mp_put_hex(&map, "cluster", host->identity.cluster);
     mp_put_u64(&map, "commit_index", status.commit_index);
-    watch_write_commits(host, mp_put(&map, "commit_latency"));
+    monitor_write_commit_latency(host, mp_put(&map, "commit_latency"));
     write_configuration(status.configuration, mp_put(&map, "configuration"));
     mp_put_u64(&map, "configuration_index", status.configuration_index);
-    mp_put_text(&map, "consistency", host_consistency_name(host->divergence->told.consistency));
+    mp_put_text(&map, "consistency", host_consistency_name(host->divergence->report.consistency));
     write_counters(&host->counters, mp_put(&map, "counters"));
     mp_put_u64(&map, "deploying_at", host->deploy->index);
     mp_put_boolean(&map, "disk_full", host->disk_full);
@@ -190,7 +188,7 @@ void host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "last_index", status.last_index);
     mp_put_u64(&map, "last_term", status.last_term);
     mp_put_text(&map, "leader", host->leader.text);
-    mp_put_text(&map, "leader_address", leader != NULL ? member_place(leader) : "");
+    mp_put_text(&map, "leader_address", leader != NULL ? member_address(leader) : "");
     mp_put_u64(&map, "lost_index", host_lost(host, &by));
     mp_put_text(&map, "lua", host->platform.lua);
     write_peers(host, &status, mp_put(&map, "peers"));
@@ -223,17 +221,17 @@ static void write_member(const struct host *host, const struct raft_status *stat
 {
     char address[ADDRESS_MAX + 1] = "";
     bool own = is_self(host, server->id.text);
-    const struct raft_peer_status *peer = policy_peer(status, server->id.text);
+    const struct raft_peer_status *peer = peer_status(status, server->id.text);
     uint64_t now_us = host->ports.now_us(host->ports.context);
     uint64_t match = own ? status->durable_index : peer->match;
     raft_server_address(server, "node", address);
     bool known = own || !raft_id_none(&peer->id);
-    bool met = peer->contact_us != 0 && now_us >= peer->contact_us, labelled = false;
+    bool heard = peer->contact_us != 0 && now_us >= peer->contact_us, labelled = false;
     for (size_t i = 0; i < server->label_count; i++) labelled = labelled || !label_is_own(&server->labels[i]);
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", address);
     mp_put_hex(&map, "cluster", host->identity.cluster);
-    mp_put_optional(&map, "contact_ms", met, met ? (now_us - peer->contact_us) / 1000 : 0);
+    mp_put_optional(&map, "contact_ms", heard, heard ? (now_us - peer->contact_us) / 1000 : 0);
     if (known)
         mp_put_boolean(&map, "heard", own || policy_answers(host, peer));
     else
@@ -264,10 +262,10 @@ void host_members(const struct host *host, struct buffer *out)
 
 struct host_load host_load(const struct host *host)
 {
-    const struct watch *watch = &host->watch;
+    const struct monitor *monitor = &host->monitor;
     const struct sessions *sessions = &host->system->sessions;
     uint64_t now_us = host->ports.now_us(host->ports.context);
-    uint64_t disk_us = watch->disk_since_us, none_us = watch->leaderless_us;
+    uint64_t disk_us = monitor->disk_since_us, none_us = monitor->leaderless_us;
     return (struct host_load){
         .waiting = host->waiters.count,
         .live_views = live_views(host),
@@ -288,7 +286,7 @@ struct host_load host_load(const struct host *host)
         .disk_waits_us = disk_us != 0 && now_us > disk_us ? now_us - disk_us : 0,
         .leaderless_us = none_us != 0 && now_us > none_us ? now_us - none_us : 0,
         .clock_ms = host->system->clock_ms,
-        .disk_slow = watch->disk.on,
-        .apply_slow = watch->apply.on,
+        .disk_slow = monitor->disk.on,
+        .apply_slow = monitor->apply.on,
     };
 }

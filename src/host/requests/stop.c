@@ -21,16 +21,16 @@ static bool left_alone(const struct host *host)
 
 /* Tries to transfer leadership for an election timeout, because a new leader, or one whose followers lag, cannot do it
  * at once. If it fails, the others elect a leader without this node. */
-static void hand_over(struct host *host)
+static void transfer_leadership(struct host *host)
 {
     struct stop *stop = &host->stop;
-    if (host->role != RAFT_LEADER || left_alone(host) || host->now_us >= stop->hand_over_until_us) {
-        stop->hands_over = false;
+    if (host->role != RAFT_LEADER || left_alone(host) || host->now_us >= stop->transfer_until_us) {
+        stop->transferring = false;
         return;
     }
     if (host->now_us < stop->again_us) return;
     /* If this fails, a transfer is in progress, or no voter can take over. */
-    host_step(host, &(struct raft_event){.type = RAFT_EVENT_TRANSFER});
+    core_transfer(host, raft_id_of(""));
     stop->again_us = retry_at(host);
 }
 
@@ -52,13 +52,13 @@ static void answer_the_rest(struct host *host)
 void stop_turn(struct host *host)
 {
     struct stop *stop = &host->stop;
-    if (host->dead) return;
-    if (stop->hands_over) hand_over(host);
-    bool answered = host->waiters.count == host->waiters.lists[WAITER_ANSWERED].count && !stop->hands_over;
+    if (host->dead || stop->stage == STOP_NONE) return;
+    if (stop->transferring) transfer_leadership(host);
+    bool answered = host->waiters.count == host->waiters.lists[WAITER_ANSWERED].count && !stop->transferring;
     if (stop->stage == STOP_ANSWERING && (answered || host->now_us >= stop->deadline_us)) {
         answer_the_rest(host);
-        host->frozen = true;
-        stop->hands_over = false;
+
+        stop->transferring = false;
         stop->stage = STOP_DRAINING;
     }
     bool saves = host->snapshots->stage != SNAPSHOT_NONE;
@@ -66,9 +66,9 @@ void stop_turn(struct host *host)
     bool drained = host->persist_done == host->persist_given && host->apply->token == 0 &&
                    host->bootstrap->stage != BOOTSTRAP_STORING && !saves;
     if (stop->stage == STOP_DRAINING && (drained || host->now_us >= stop->last_us)) {
-        submit_tell(host);
+        submit_send_refusals(host);
         deploy_abandon(host); /* the next process starts it again; it has not killed this one */
-        if (host->apply->timers.firing) say_applying(host, 0);
+        if (host->apply->timers.firing) report_applying(host, 0);
         stop->stage = STOP_DONE;
         host->ready = false;
         host->ports.stopped(host->ports.context);

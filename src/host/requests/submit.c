@@ -7,28 +7,25 @@
  */
 #include "host/requests/requests.h"
 
-#include "base/msgpack/mp.h"
-
 #include <assert.h>
 #include <stdio.h>
 #include <string.h>
 
-#define ORDERS_WAITING 64
-#define INTAKE_BYTES   16384 /* small bodies share a blob of this size, which saves allocations */
+#define ADMIN_WAITING_EXTRA 64
 
 /* The answer at the deadline, by state. The outcome is unknown only if the request may have reached a log. */
 static const struct {
     enum error_code code;
     const char *message;
 } overdue_rows[WAITER_STATES] = {
-    [WAITER_ARRIVED] = {ERROR_UNAVAILABLE, "nobody could take it in time: it was not done"},
+    [WAITER_ARRIVED] = {ERROR_UNAVAILABLE, "no leader could take it in time: it was not done"},
     [WAITER_PARKED] = {ERROR_UNAVAILABLE, "no leader with the app was found in time: it was not done"},
     [WAITER_COMMAND] = {ERROR_UNAVAILABLE, "it was not proposed in time: it was not done"},
     [WAITER_QUERY] = {ERROR_UNAVAILABLE, "it was not asked in time"},
     [WAITER_STALE] = {ERROR_UNAVAILABLE, "it was not asked in time"},
     [WAITER_ADMIN] = {ERROR_UNAVAILABLE,
                       "the server to add did not answer in time: start it with --join, then try again"},
-    [WAITER_TRANSFER] = {ERROR_TIMEOUT, "leadership was to be handed over; who leads now is not known yet"},
+    [WAITER_TRANSFER] = {ERROR_TIMEOUT, "the leadership transfer has begun, and the new leader is not known yet"},
     [WAITER_SNAPSHOT] = {ERROR_TIMEOUT, "the snapshot is not complete yet: it is being taken"},
     [WAITER_PROPOSED] = {ERROR_TIMEOUT, NULL},
     [WAITER_FORWARDED] = {ERROR_TIMEOUT, NULL},
@@ -38,12 +35,12 @@ static const struct {
 /* ---- admission ---- */
 
 /* Operators' requests are accepted even when commands fill the limit, because then they are needed most. */
-static enum error_code admission(const struct host *host, const struct request *request, const char **limit)
+static enum error_code check_limits(const struct host *host, const struct request *request, const char **limit)
 {
     const struct waiters *waiters = &host->waiters;
-    bool orders = request->kind == REQUEST_ADMIN;
-    uint64_t count_max = host->settings.waiting_requests_max + (orders ? ORDERS_WAITING : 0);
-    uint64_t bytes_max = host->settings.waiting_bytes_max + (orders ? host->settings.entry_bytes_max : 0);
+    bool admin = request->kind == REQUEST_ADMIN;
+    uint64_t count_max = host->settings.waiting_requests_max + (admin ? ADMIN_WAITING_EXTRA : 0);
+    uint64_t bytes_max = host->settings.waiting_bytes_max + (admin ? host->settings.entry_bytes_max : 0);
     if (host->stop.stage != STOP_NONE) return ERROR_SHUTTING_DOWN;
     if (host->wiped) return ERROR_UNAVAILABLE;
     if (request->body.size > host->settings.entry_bytes_max) {
@@ -55,18 +52,18 @@ static enum error_code admission(const struct host *host, const struct request *
     return *limit != NULL ? ERROR_OVERLOADED : ERROR_OK;
 }
 
-/* Until when a command may be sent again. A key expires, and a later retry would be done again, so half of its time is
- * a safe limit. Before INIT this node does not know that time. */
+/* Returns until when a command may be sent again. A key expires, and a later retry would be done again, so half of its
+ * time is a safe limit. Before INIT this node does not know that time. */
 static uint64_t ask_again_until(const struct host *host, const struct waiter *waiter)
 {
     if (!waiter_is_deduplicated(waiter)) return 0;
     if (waiter->kind != REQUEST_KEYED) return waiter->deadline_us;
     if (!host->system->initialised) return 0;
-    uint64_t kept_us = host->front->arrivals_us + host->settings.idempotency_timeout_ms * 500;
+    uint64_t kept_us = host->requests->arrivals_us + host->settings.idempotency_timeout_ms * 500;
     return kept_us < waiter->deadline_us ? kept_us : waiter->deadline_us;
 }
 
-/* What is wrong with session and sequence? Null: nothing. */
+/* Returns what is wrong with the session and the sequence, or null. */
 static const char *malformed(const struct request *request)
 {
     enum session_action action;
@@ -82,36 +79,17 @@ static const char *malformed(const struct request *request)
     return valid ? NULL : "a sequence in a session is from 1 to 2^63 - 1";
 }
 
-/* Bytes that were handed out are never changed, because other threads may read them. */
-static struct raft_payload intake_copy(struct host *host, struct slice body)
-{
-    if (body.size == 0) return (struct raft_payload){0};
-    if (body.size > INTAKE_BYTES / 4) {
-        struct blob *blob = blob_new(body.data, body.size);
-        return (struct raft_payload){blob, slice_of(blob->data, body.size)};
-    }
-    if (host->front->intake == NULL || host->front->intake_used + body.size > INTAKE_BYTES) {
-        blob_unref(host->front->intake);
-        host->front->intake = blob_new_empty(INTAKE_BYTES);
-        host->front->intake_used = 0;
-    }
-    uint8_t *at = host->front->intake->data + host->front->intake_used;
-    memcpy(at, body.data, body.size);
-    host->front->intake_used += body.size;
-    return (struct raft_payload){blob_ref(host->front->intake), slice_of(at, body.size)};
-}
-
-struct waiter *submit_admit(struct host *host, uint64_t request_id, const struct request *request,
-                            const struct raft_id *from)
+void submit_admit(struct host *host, uint64_t request_id, const struct request *request, const struct raft_id *from)
 {
     uint64_t timeout_ms = request->timeout_ms != 0 ? request->timeout_ms : host->settings.request_timeout_ms;
     const char *limit = NULL;
-    enum error_code code = admission(host, request, &limit);
-    if (host->front->arrivals_us == 0) host->front->arrivals_us = host_now(host); /* the clock is read once per turn */
-    struct waiter *waiter = waiter_new(&host->waiters, host->front->arrivals_us + timeout_ms * 1000);
+    enum error_code code = check_limits(host, request, &limit);
+    if (host->requests->arrivals_us == 0)
+        host->requests->arrivals_us = host_now(host); /* the clock is read once per turn */
+    struct waiter *waiter = waiter_new(&host->waiters, host->requests->arrivals_us + timeout_ms * 1000);
     waiter->limit = limit;
     waiter->request_id = request_id;
-    waiter->arrived_us = host->front->arrivals_us;
+    waiter->arrived_us = host->requests->arrivals_us;
     waiter->kind = request->kind;
     waiter->consistency = request->consistency;
     waiter->session = request->session;
@@ -130,26 +108,25 @@ struct waiter *submit_admit(struct host *host, uint64_t request_id, const struct
     if (wrong != NULL) code = ERROR_BAD_REQUEST;
     if (code != ERROR_OK) {
         answer_later(host, waiter, code, wrong);
-        return waiter;
+        return;
     }
-    waiter->body = intake_copy(host, request->body);
+    waiter->body = payload_copy(request->body);
     waiter->size = request->body.size;
     host->waiters.bytes += waiter->size;
     if (request->kind == REQUEST_LIVE) live_admit(host, waiter);
-    return waiter;
 }
 
 /* ---- routing ---- */
 
 /*
- * The other servers commit or replace the entries of a former leader. If the disk of this node is full or stalled, it
+ * The other servers commit or replace the entries of a previous leader. If the disk of this node is full or stalled, it
  * cannot apply the result. So its clients are told at once that the outcome is unknown, and commands that are done only
  * once go to the next leader.
  */
-void submit_disown(struct host *host)
+void submit_abandon_proposals(struct host *host)
 {
     struct waiter_list *proposed = &host->waiters.lists[WAITER_PROPOSED];
-    if (!disk_stands(host)) return;
+    if (host->role == RAFT_LEADER || !disk_blocked(host)) return;
     while (proposed->first != NULL) {
         struct waiter *waiter = proposed->first;
         if (may_ask_again(host, waiter)) {
@@ -165,14 +142,14 @@ void submit_disown(struct host *host)
     }
 }
 
-/* Until when a node with a full disk waits for a leader. After that the others seem to have full disks, too. */
+/* Returns until when a node with a full disk waits for a leader. After that the others seem to have full disks, too. */
 static uint64_t full_until_us(const struct host *host)
 {
-    uint64_t since_us = raft_id_none(&host->leader) ? host->watch.leaderless_us : host->heard_us;
+    uint64_t since_us = raft_id_none(&host->leader) ? host->monitor.leaderless_us : host->heard_us;
     return since_us + timeouts_us(host, 1);
 }
 
-static void look_again(struct host *host)
+static void unpark_all(struct host *host)
 {
     struct waiter_list *parked = &host->waiters.lists[WAITER_PARKED];
     host->route_again = false;
@@ -194,7 +171,6 @@ static void route_stale(struct host *host, struct waiter *waiter)
 static void route_leading(struct host *host, struct waiter *waiter)
 {
     if (waiter->kind == REQUEST_ADMIN) {
-        host->members_us = 0;
         waiter_move(&host->waiters, waiter, WAITER_ADMIN);
     } else if (host->app_error.code != ERROR_OK) {
         answer_later(host, waiter, ERROR_SCRIPT, NULL);
@@ -206,31 +182,30 @@ static void route_leading(struct host *host, struct waiter *waiter)
 }
 
 /* The sender may be a node that wants to join: tells it the address of the leader, if known. */
-static void answer_guest(struct host *host, struct waiter *waiter)
+static void answer_leader_address(struct host *host, struct waiter *waiter)
 {
     const struct member *leader = member_find(host, host->leader.text);
-    struct buffer *body = &host->scratch;
-    buffer_clear(body);
-    struct mp_map map = mp_map_begin(body);
+    struct mp_map map = scratch_map(host);
     mp_put_text(&map, "code", error_name(ERROR_NOT_LEADER));
-    mp_put_text(&map, "leader_address", leader != NULL ? member_place(leader) : "");
+    mp_put_text(&map, "leader_address", leader != NULL ? member_address(leader) : "");
     mp_put_text(&map, "message", error_help(ERROR_NOT_LEADER));
-    answer(host, waiter, ERROR_NOT_LEADER, buffer_slice(body));
+    answer(host, waiter, ERROR_NOT_LEADER, buffer_slice(&host->scratch));
 }
 
-/* Snapshots, backups and a node's own settings do not go to the leader. false: it is another order. */
-static bool route_own_order(struct host *host, struct waiter *waiter)
+/* Snapshots, backups and a node's own settings do not go to the leader. Returns false for any other admin request. */
+static bool route_local_admin(struct host *host, struct waiter *waiter)
 {
     if (!snapshot_is_asked(waiter)) return settings_ask(host, waiter);
     snapshot_route(host, waiter);
     return true;
 }
 
-/* This node does not answer from its state. A leader is about to hand over, or to be sound again. */
-static void route_distrusted(struct host *host, struct waiter *waiter)
+/* Routes a request while this node does not trust its state. A leader soon transfers leadership or is consistent
+ * again. */
+static void route_inconsistent(struct host *host, struct waiter *waiter)
 {
     bool stale = waiter->consistency == CONSISTENCY_STALE && waiter->kind == REQUEST_QUERY;
-    if (stale || host->divergence->told.consistency == HOST_DISPUTED)
+    if (stale || host->divergence->report.consistency == HOST_DISPUTED)
         divergence_refuse(host, waiter);
     else if (waiter->remote && host->role != RAFT_LEADER)
         answer_later(host, waiter, ERROR_NOT_LEADER, NULL);
@@ -258,32 +233,32 @@ static void route(struct host *host, struct waiter *waiter)
     } else if (waiter->uncertain && !may_ask_again(host, waiter)) {
         park(host, waiter, waiter->deadline_us);
     } else if (!state_trusted(host) && waiter->kind != REQUEST_ADMIN) {
-        route_distrusted(host, waiter);
+        route_inconsistent(host, waiter);
     } else if (waiter->kind == REQUEST_QUERY && waiter->consistency == CONSISTENCY_STALE) {
         route_stale(host, waiter);
-    } else if (waiter->kind == REQUEST_ADMIN && route_own_order(host, waiter)) {
+    } else if (waiter->kind == REQUEST_ADMIN && route_local_admin(host, waiter)) {
         return;
     } else if (host->role == RAFT_LEADER) {
         route_leading(host, waiter);
     } else if (host->disk_full && host->now_us >= full_until_us(host)) {
         answer_later(host, waiter, ERROR_DISK_FULL, NULL);
     } else if (waiter->remote && waiter->kind == REQUEST_ADMIN) {
-        answer_guest(host, waiter);
+        answer_leader_address(host, waiter);
     } else if (waiter->remote) {
         answer_later(host, waiter, ERROR_NOT_LEADER, NULL); /* a forwarded request is never forwarded again */
     } else if (waiter->kind == REQUEST_QUERY && host->settings.follower_reads != 0 && host->apply->app_loaded &&
-               !raft_id_none(&host->leader) && host_runs(host) && !host->skips->halted && !disk_stands(host)) {
+               !raft_id_none(&host->leader) && host_runs(host) && !host->skips->halted && !disk_blocked(host)) {
         waiter_move(&host->waiters, waiter, WAITER_QUERY);
     } else {
         forward_or_park(host, waiter);
-        bool sooner = host->disk_full && full_until_us(host) < waiter->wake_us;
-        if (sooner && waiter->state == WAITER_PARKED) waiter_wake_at(&host->waiters, waiter, full_until_us(host));
+        bool earlier = host->disk_full && full_until_us(host) < waiter->wake_us;
+        if (earlier && waiter->state == WAITER_PARKED) waiter_wake_at(&host->waiters, waiter, full_until_us(host));
     }
 }
 
 void submit_route(struct host *host)
 {
-    if (host->route_again) look_again(host);
+    if (host->route_again) unpark_all(host);
     struct waiter_list *arrived = &host->waiters.lists[WAITER_ARRIVED];
     while (arrived->first != NULL) route(host, arrived->first);
 }
@@ -291,7 +266,7 @@ void submit_route(struct host *host)
 /* ---- deadlines and refusals ---- */
 
 /* Names the limit that was reached and its value, so that users know what to change. */
-static void tell(struct host *host, struct waiter *waiter)
+static void send_refusal(struct host *host, struct waiter *waiter)
 {
     char text[160], value[SETTING_TEXT_MAX];
     const char *message = waiter->message;
@@ -318,10 +293,10 @@ static void try_again(struct host *host, struct waiter *waiter)
 /* A waiter that wakes before its deadline is routed again. */
 void submit_expire(struct host *host)
 {
-    while (expire_due(host)) {
-        struct waiter *waiter = waiters_first_due(&host->waiters);
+    struct waiter *waiter;
+    while ((waiter = waiters_first_due(&host->waiters)) != NULL && waiter->wake_us <= host->now_us) {
         if (waiter->state == WAITER_ANSWERED) {
-            tell(host, waiter);
+            send_refusal(host, waiter);
         } else if (waiter->state == WAITER_WATCHING) {
             live_leave(host, waiter, true);
         } else if (waiter->deadline_us <= host->now_us) {
@@ -332,8 +307,8 @@ void submit_expire(struct host *host)
     }
 }
 
-void submit_tell(struct host *host)
+void submit_send_refusals(struct host *host)
 {
     struct waiter_list *answered = &host->waiters.lists[WAITER_ANSWERED];
-    while (answered->first != NULL) tell(host, answered->first);
+    while (answered->first != NULL) send_refusal(host, answered->first);
 }
