@@ -2,6 +2,8 @@
 -- its place there.
 local base = require "native.base"
 local body = require "moonclave.sim.body"
+local browser = require "support.browser"
+local cluster = require "support.cluster"
 local http = require "native.http"
 local page = require "moonclave.sim.page"
 local search = require "sim.search"
@@ -354,6 +356,25 @@ describe("the page's script", function()
     os.remove(path)
     os.remove(path .. ".js")
     assert.is_true(fine)
+  end)
+
+  local in_chromium = browser.exists() and cluster.it or pending
+  in_chromium("shows a run in Chromium, with the spares that have joined #extra", function()
+    cluster.in_folder(function(folder)
+      local path = folder .. "/run.html"
+      local result = sim.run { app = "examples/kv", seed = 7, trace = path }
+      assert.is_true(result.coverage.joins > 0, "choose a seed in which a spare joins")
+      local tab <close> = browser.open(folder, "file://" .. path .. "#t=3")
+      tab:sees("#states", "n" .. result.nodes + 1)
+      tab:eval "document.getElementById('search').focus()"
+      tab:type "applies"
+      tab:press "Enter"
+      tab:sees("#what", "applies %d+")
+      tab:eval "document.getElementById('search').select()"
+      tab:type "undefined" -- the search describes every event
+      tab:sees("#found", "none")
+      assert.same({}, tab.errors)
+    end)
   end)
 end)
 

@@ -18,16 +18,17 @@ local ROWS_MAX = 200000
 local NODES, STATE_FIELDS = 7, 12 -- of src/sim/moment.h
 
 local kinds, types = core.moments()
--- The kinds' numbers by name; the columns of their rows that have texts; the column that has a msgpack body.
-local kind_of, texts_of, body_of = {}, {}, {}
+local kind_of = {} -- the kinds' numbers by name
+local texts_of, nodes_of, body_of = {}, {}, {} -- by kind: the columns of a row with texts, with nodes, with a body
 for i, kind in ipairs(kinds) do
-  local texts, at = {}, 3
+  local texts, nodes, at = {}, {}, 3
   for letter in kind[2]:gmatch "." do
     at = at + (letter == "R" and 5 or letter == "M" and 2 or 1)
     if letter:find "[tyM]" then texts[#texts + 1] = at end
+    if letter:find "[np]" then nodes[#nodes + 1] = at end
     if letter == "y" then body_of[i - 1] = at end
   end
-  kind_of[kind[1]], texts_of[i - 1] = i - 1, texts
+  kind_of[kind[1]], texts_of[i - 1], nodes_of[i - 1] = i - 1, texts, nodes
 end
 
 local record = {}
@@ -41,7 +42,7 @@ local function new(rows_max)
   local nodes = {}
   for node = 0, NODES - 1 do nodes[node] = { state = {}, faults = {}, order = {} } end
   return setmetatable({ half_max = rows_max // 2, newer = new_half(0, 0), dropped = 0, time = 0, step = 0, strings = {},
-    positions = { [""] = -1 }, nodes = nodes }, record)
+    positions = { [""] = -1 }, nodes = nodes, node_count = 0 }, record)
 end
 
 -- A text that can also stand in a script element: nothing in it ends that. Bytes that are not UTF-8 are shown as \xNN.
@@ -109,6 +110,7 @@ end
 function record:moment(time, step, kind, ...)
   if #self.newer - self.newer.preface >= self.half_max then self:turn_over() end
   local half, row = self.newer, { time - self.time, step - self.step, kind, ... }
+  for _, at in ipairs(nodes_of[kind]) do self.node_count = math.max(self.node_count, row[at] + 1) end
   if body_of[kind] then row[body_of[kind]] = bodies.text(row[body_of[kind]]) end
   for _, at in ipairs(texts_of[kind]) do
     if type(row[at]) == "string" then row[at] = self:intern(row[at]) end -- most messages have a number there
@@ -134,7 +136,7 @@ function M.run(given, options)
   local made = new(options.record_rows or ROWS_MAX)
   function given.moment(...) made:moment(...) end
   local result = core.run(given)
-  result.record = made:text(result.nodes)
+  result.record = made:text(math.max(result.nodes, made.node_count)) -- spares may have joined
   return result
 end
 
