@@ -6,7 +6,7 @@
  *
  *   reader:feed(bytes) -> data    Returns the part of the snapshot that is in these bytes.
  *   reader:finish() -> about      Must follow the last byte. Returns { app, bytes, checksum, cluster, format_level,
- *                                 index, items, keys, members = list of { address, id, role }, sessions, settings,
+ *                                 index, items, keys, servers and outgoing (common/trees.h), sessions, settings,
  *                                 state_hash, term, time_ms }. Hashes and the cluster are 16 hexadecimal digits.
  *   reader:rest() -> bytes, offset    Returns the bytes after the end of the backup, and where they begin.
  *   reader:system() -> app        Returns { bundle, config, init = the entry that loaded the app, last = the last
@@ -93,27 +93,6 @@ static uint64_t count_values(const struct state_table *table)
     return count;
 }
 
-/* Sets `members` in the table on top. Returns false if the configuration cannot be read. */
-static bool set_members(lua_State *L, const struct raft_snapshot_meta *meta)
-{
-    struct raft_configuration members = {0};
-    bool read = raft_configuration_decode(meta->configuration, &members, NULL) == ERROR_OK;
-    lua_createtable(L, (int)members.server_count, 0);
-    for (size_t i = 0; i < members.server_count; i++) {
-        const struct raft_server *server = &members.servers[i];
-        char address[ADDRESS_MAX + 1] = "";
-        raft_server_address(server, "node", address);
-        lua_createtable(L, 0, 3);
-        set_text(L, "address", address);
-        set_text(L, "id", server->id.text);
-        set_text(L, "role", server->role == RAFT_LEARNER ? "learner" : "voter");
-        append_item(L);
-    }
-    lua_setfield(L, -2, "members");
-    raft_configuration_deinit(&members);
-    return read;
-}
-
 static void set_settings(lua_State *L, const struct settings *settings)
 {
     unsigned count;
@@ -144,11 +123,14 @@ static int finish(lua_State *L)
     const struct system *system = &reader->trees.system;
     struct error error;
     if (check_whole(reader, &error) != ERROR_OK) return push_failure(L, &error);
-    lua_createtable(L, 0, 14);
-    if (!set_members(L, &head->meta)) {
+    struct raft_configuration members = {0};
+    if (raft_configuration_decode(head->meta.configuration, &members, NULL) != ERROR_OK) {
         error_set(&error, ERROR_CORRUPT, "its members cannot be read");
         return push_failure(L, &error);
     }
+    lua_createtable(L, 0, 14);
+    set_configuration(L, &members);
+    raft_configuration_deinit(&members);
     set_settings(L, &reader->trees.restored.settings);
     set_hex(L, "app", system->app_hash);
     set_hex(L, "checksum", head->checksum);

@@ -25,8 +25,8 @@
  *                             { copy, cluster, index, term }
  *   folder:close()
  *
- * A server is { id, incarnation, role, address, priority, labels = list of "name=text" }. Hashes and clusters are 16
- * hexadecimal digits, as in a node's status. Errors are raised as { code, message }.
+ * common/trees.h describes a server. Hashes and clusters are 16 hexadecimal digits, as in a node's status. Errors are
+ * raised as { code, message }.
  */
 #include "base/memory.h"
 #include "host/host.h"
@@ -121,41 +121,6 @@ static struct folder *check_folder(lua_State *L)
 }
 
 /* ---- the folder ---- */
-
-static void push_server(lua_State *L, const struct raft_server *server)
-{
-    static const char *const roles[] = {"voter", "learner", "leaving"};
-    char address[ADDRESS_MAX + 1];
-    lua_createtable(L, 0, 6);
-    set_text(L, "id", server->id.text);
-    set_u64(L, "incarnation", server->incarnation);
-    set_text(L, "role", roles[server->role]);
-    if (raft_server_address(server, "node", address)) set_text(L, "address", address);
-    set_u64(L, "priority", server->priority);
-    lua_createtable(L, (int)server->label_count, 0);
-    for (size_t i = 0; i < server->label_count; i++) {
-        lua_pushfstring(L, "%s=%s", server->labels[i].name, server->labels[i].value);
-        append_item(L);
-    }
-    lua_setfield(L, -2, "labels");
-}
-
-/* Sets `servers` and `outgoing` of the table on top. */
-static void set_configuration(lua_State *L, const struct raft_configuration *configuration)
-{
-    lua_createtable(L, (int)configuration->server_count, 0);
-    for (size_t i = 0; i < configuration->server_count; i++) {
-        push_server(L, &configuration->servers[i]);
-        append_item(L);
-    }
-    lua_setfield(L, -2, "servers");
-    lua_createtable(L, (int)configuration->outgoing_count, 0);
-    for (size_t i = 0; i < configuration->outgoing_count; i++) {
-        lua_pushstring(L, configuration->outgoing[i].text);
-        append_item(L);
-    }
-    lua_setfield(L, -2, "outgoing");
-}
 
 static int about(lua_State *L)
 {

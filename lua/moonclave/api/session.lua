@@ -8,12 +8,17 @@
 --
 -- Errors that are not in AGAIN end the attempts. But if an earlier attempt got no answer, a refusal is not the outcome,
 -- since that attempt may have been done. The same holds for a refusal by the app that means "try again".
-local propose, manage, code_of, means_retry, failure = ...
+local propose, manage, means_retry, ERROR = ...
 local AGAIN = { timeout = true, unavailable = true, not_leader = true }
 local OUTCOME = { timeout = true, command_failed = true, no_such_command = true, bad_request = true }
 local Session = {}
 Session.__index = Session
 Session.__name = "moonclave.session"
+
+-- The code of one of the cluster's errors, else false: an app's own "timeout" is a known outcome.
+local function code_of(err) return getmetatable(err) == ERROR and err.code end
+
+local function failure(code, message) return setmetatable({ code = code, message = message }, ERROR) end
 
 local function oldest(self)
   local oldest_sequence = self.next

@@ -59,6 +59,12 @@ end
 function M.finish(reader)
   local about, code, text = reader:finish()
   if not about then return nil, code, text end
+  about.members = {}
+  for i, server in ipairs(about.servers) do
+    local role = server.role == "learner" and "learner" or "voter"
+    about.members[i] = { address = server.address or "", id = server.id, role = role }
+  end
+  about.servers, about.outgoing = nil, nil
   local rest, offset = reader:rest()
   if rest == "" or rest:sub(1, HISTORY_HEAD:packsize()) == M.history_head(M.history(reader)) then return about end
   local is_history = #rest >= HISTORY_HEAD:packsize() and HISTORY_HEAD:unpack(rest) == HISTORY_MAGIC

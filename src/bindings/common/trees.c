@@ -1,7 +1,7 @@
-/*
- * Reads and checks the three trees of a snapshot, one after the other. See trees.h.
- */
+/* Reads and checks the three trees of a snapshot, one after the other, and shows its members. See trees.h. */
 #include "bindings/common/trees.h"
+
+#include "raft/configuration.h"
 
 void trees_init(struct trees *trees, const struct raft_snapshot_meta *meta)
 {
@@ -64,4 +64,38 @@ enum error_code trees_finish(const struct trees *trees, struct error *error)
 {
     const struct error why = {ERROR_CORRUPT, "it ends in the middle"};
     return trees->stage == TREES_END ? ERROR_OK : fail(trees, &why, error);
+}
+
+static void push_server(lua_State *L, const struct raft_server *server)
+{
+    static const char *const roles[] = {"voter", "learner", "leaving"};
+    char address[ADDRESS_MAX + 1];
+    lua_createtable(L, 0, 6);
+    set_text(L, "id", server->id.text);
+    set_u64(L, "incarnation", server->incarnation);
+    set_text(L, "role", roles[server->role]);
+    if (raft_server_address(server, "node", address)) set_text(L, "address", address);
+    set_u64(L, "priority", server->priority);
+    lua_createtable(L, (int)server->label_count, 0);
+    for (size_t i = 0; i < server->label_count; i++) {
+        lua_pushfstring(L, "%s=%s", server->labels[i].name, server->labels[i].value);
+        append_item(L);
+    }
+    lua_setfield(L, -2, "labels");
+}
+
+void set_configuration(lua_State *L, const struct raft_configuration *configuration)
+{
+    lua_createtable(L, (int)configuration->server_count, 0);
+    for (size_t i = 0; i < configuration->server_count; i++) {
+        push_server(L, &configuration->servers[i]);
+        append_item(L);
+    }
+    lua_setfield(L, -2, "servers");
+    lua_createtable(L, (int)configuration->outgoing_count, 0);
+    for (size_t i = 0; i < configuration->outgoing_count; i++) {
+        lua_pushstring(L, configuration->outgoing[i].text);
+        append_item(L);
+    }
+    lua_setfield(L, -2, "outgoing");
 }

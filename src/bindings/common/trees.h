@@ -5,6 +5,7 @@
 #ifndef MOONCLAVE_BINDINGS_COMMON_TREES_H
 #define MOONCLAVE_BINDINGS_COMMON_TREES_H
 
+#include "bindings/common/fields.h"
 #include "host/replica/system.h"
 #include "raft/types.h"
 #include "state/state.h"
@@ -24,5 +25,9 @@ void trees_deinit(struct trees *trees);
 enum error_code trees_feed(struct trees *trees, struct slice bytes, struct error *error);
 /* Must follow the last byte. Fails with CORRUPT if a tree is not complete. */
 enum error_code trees_finish(const struct trees *trees, struct error *error);
+
+/* Sets `servers` and `outgoing` in the table on top of the stack. A server is { id, incarnation, role, address,
+ * priority, labels = list of "name=text" }; `outgoing` is a list of ids. */
+void set_configuration(lua_State *L, const struct raft_configuration *configuration);
 
 #endif

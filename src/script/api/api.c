@@ -7,107 +7,88 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
-#include "script/values.h"
 
 #include <assert.h>
 #include <lauxlib.h>
-#include <string.h>
 
-/* ---- apps come and go ---- */
+/* A request id consists of the exchange's slot and a count that is never used again, so a late reply finds nothing. */
+#define SLOT_BITS 24
 
-static void leave(struct vm *vm)
+/* ---- old versions of the app ---- */
+
+static void free_if_unused(struct vm *vm)
 {
-    vm->exchanges--;
     if (vm->retired && vm->exchanges == 0) vm_free(vm);
 }
 
 static void retire(struct vm *vm)
 {
     vm->retired = true;
-    vm_stop(vm);
-    vm->exchanges++; /* leave subtracts one */
-    leave(vm);
+    vm_call(vm, "stop", vm->stop, (struct slice){0}, API_LOAD_BUDGET_MS);
+    free_if_unused(vm);
+}
+
+static void leave(struct vm *vm)
+{
+    vm->exchanges--;
+    free_if_unused(vm);
 }
 
 /* ---- exchanges ---- */
 
-/*
- * Finds exchanges by two numbers: the caller's id (in a hash table), and the request id that the exchange waits for. A
- * request id consists of the exchange's slot and a count that is never used again, so a late reply finds no exchange.
- */
-
-#define SLOT_BITS 24
-
-static struct exchange **bucket_of(struct exchanges *exchanges, uint64_t id)
+/* Begins an exchange with a thread of the current app. */
+static struct exchange *exchange_add(struct api *api, uint64_t id, const struct route *route)
 {
-    return &exchanges->buckets[id % EXCHANGE_BUCKETS];
-}
-
-static struct exchange *exchange_by_id(struct exchanges *exchanges, uint64_t id)
-{
-    struct exchange *exchange = *bucket_of(exchanges, id);
-    while (exchange && exchange->id != id) exchange = exchange->next;
-    return exchange;
-}
-
-static struct exchange *exchange_add(struct exchanges *exchanges, uint64_t id)
-{
-    assert(!exchange_by_id(exchanges, id));
-    struct exchange *exchange = exchanges->free;
+    struct exchange *exchange = api->free;
     if (exchange) {
-        exchanges->free = exchange->next;
+        api->free = exchange->next_free;
     } else {
-        assert(exchanges->count < (uint32_t)1 << SLOT_BITS);
-        exchanges->slots =
-            memory_grow(exchanges->slots, exchanges->count, &exchanges->capacity, sizeof *exchanges->slots);
+        assert(api->slot_count < 1u << SLOT_BITS);
+        api->slots = memory_grow(api->slots, api->slot_count, &api->slot_capacity, sizeof *api->slots);
         exchange = memory_zero(1, sizeof *exchange);
-        exchange->slot = exchanges->count;
-        exchanges->slots[exchanges->count++] = exchange;
+        exchange->slot = (uint32_t)api->slot_count;
+        api->slots[api->slot_count++] = exchange;
     }
-    struct exchange **bucket = bucket_of(exchanges, id);
     exchange->id = id;
-    exchange->next = *bucket;
-    *bucket = exchange;
+    exchange->vm = api->vm;
+    exchange->thread = vm_take_thread(api->vm);
+    exchange->route = route;
+    api->vm->exchanges++;
     return exchange;
 }
 
-/* Returns a copy of it. */
-static struct exchange exchange_remove(struct exchanges *exchanges, struct exchange *exchange)
+/* Frees the exchange's slot, and returns a copy of the exchange. The caller disposes of its thread, and calls leave. */
+static struct exchange exchange_remove(struct api *api, struct exchange *exchange)
 {
     const struct exchange removed = *exchange;
-    struct exchange **link = bucket_of(exchanges, exchange->id);
-    while (*link != exchange) link = &(*link)->next;
-    *link = exchange->next;
-    *exchange = (struct exchange){.slot = exchange->slot, .next = exchanges->free};
-    exchanges->free = exchange;
+    *exchange = (struct exchange){.slot = exchange->slot, .next_free = api->free};
+    api->free = exchange;
     return removed;
 }
 
-uint64_t exchange_wait(struct exchanges *exchanges, struct exchange *exchange)
+bool exchange_can_wait(lua_State *L)
 {
-    exchange->request_id = ++exchanges->waits << SLOT_BITS | exchange->slot;
-    return exchange->request_id;
+    return vm_of(L)->api->running != NULL && lua_isyieldable(L);
 }
 
-static struct exchange *exchange_by_request_id(const struct exchanges *exchanges, uint64_t request_id)
+uint64_t exchange_wait(struct api *api, bool relays)
 {
-    uint64_t slot = request_id & (((uint64_t)1 << SLOT_BITS) - 1);
-    if (slot >= exchanges->count) return NULL;
-    struct exchange *exchange = exchanges->slots[slot];
-    return exchange->request_id == request_id ? exchange : NULL;
+    api->running->relays = relays;
+    api->running->request_id = ++api->waits << SLOT_BITS | api->running->slot;
+    return api->running->request_id;
 }
 
-/* ---- an exchange's life ---- */
+/* ---- running a handler ---- */
 
 /* The exchange ends before its answer is given, because the answer may lead to the next request. */
 static void finish(struct api *api, struct exchange *exchange)
 {
     struct buffer body = api->scratch;
-    struct response_headers headers;
+    struct http_header headers[API_HEADERS_MAX];
     struct http_response response;
     api->scratch = (struct buffer){0};
-    const struct exchange ended = exchange_remove(&api->exchanges, exchange);
-    response_read(ended.thread.L, &body, &headers, &response);
+    const struct exchange ended = exchange_remove(api, exchange);
+    response_read(ended.thread.L, &body, headers, &response);
     if (!ended.relayed) api->ports.respond(api->ports.context, ended.id, &response);
     vm_give_thread(ended.vm, ended.thread);
     leave(ended.vm);
@@ -145,7 +126,7 @@ static void respond_error(struct api *api, uint64_t id, enum error_code code, co
 /* Ends an exchange without an answer; returns its id. */
 static uint64_t abandon(struct api *api, struct exchange *exchange, bool interrupted)
 {
-    const struct exchange ended = exchange_remove(&api->exchanges, exchange);
+    const struct exchange ended = exchange_remove(api, exchange);
     if (ended.request_id && api->ports.forget) api->ports.forget(api->ports.context, ended.request_id);
     vm_close_thread(ended.vm, ended.thread, interrupted);
     leave(ended.vm);
@@ -169,6 +150,18 @@ static void fail(struct api *api, struct exchange *exchange)
     buffer_deinit(&body);
 }
 
+/* Lets a callback of luv resume the handler through exchange_unpark. */
+static void park(struct exchange *exchange)
+{
+    lua_State *L = exchange->thread.L;
+    exchange->parked = true;
+    lua_getfield(L, LUA_REGISTRYINDEX, PARKED);
+    lua_pushthread(L);
+    lua_pushlightuserdata(L, exchange);
+    lua_rawset(L, -3);
+    lua_pop(L, 1);
+}
+
 /* Resumes the exchange's thread with the values on top of its stack. */
 static void run(struct api *api, struct exchange *exchange, int values)
 {
@@ -182,41 +175,28 @@ static void run(struct api *api, struct exchange *exchange, int values)
     vm_leave(vm);
     if (status == LUA_ERRMEM && api->ports.fault) vm_fault(L, "ran out of memory (api_memory_max)");
     if (api->ports.runs) api->ports.runs(api->ports.context, 0, "");
-    api->running = NULL;
-    if (vm->exhausted) {
-        fail(api, exchange);
-        return;
-    }
-    if (status == LUA_YIELD && results == 1 && vm_is_wait(L, -1) && exchange->request_id) {
+    bool yielded = status == LUA_YIELD && !vm->exhausted, is_task = exchange->term != 0;
+    if (yielded && results == 1 && vm_is_wait(L, -1) && exchange->request_id) {
         lua_pop(L, 1);
-        return;
-    }
-    if (status == LUA_OK) {
-        if (exchange->term != 0)
+    } else if (yielded && results == 0 && vm->has_luv) {
+        park(exchange);
+    } else if (yielded && is_task) { /* Any other yield of a task is sleep(0). */
+        lua_pop(L, results);
+        api->ports.sleep(api->ports.context, exchange_wait(api, false), 0);
+    } else {
+        api->running = NULL;
+        if (yielded) {
+            lua_pop(L, results);
+            lua_pushliteral(L, "a handler waits in cluster.propose and cluster.query, not by yielding");
+        }
+        if (status != LUA_OK || vm->exhausted)
+            fail(api, exchange);
+        else if (is_task)
             abandon(api, exchange, false);
         else
             finish(api, exchange);
-        return;
     }
-    if (status == LUA_YIELD && results == 0 && vm->has_luv) {
-        exchange->parked = true;
-        lua_getfield(L, LUA_REGISTRYINDEX, PARKED);
-        lua_pushthread(L);
-        lua_pushlightuserdata(L, exchange);
-        lua_rawset(L, -3);
-        lua_pop(L, 1);
-        return;
-    }
-    if (status == LUA_YIELD && exchange->term != 0) { /* any other yield of a task is sleep(0) */
-        lua_pop(L, results);
-        api->ports.sleep(api->ports.context, exchange_wait(&api->exchanges, exchange), 0);
-        return;
-    }
-    if (status == LUA_YIELD) {
-        lua_pop(L, results);
-        lua_pushliteral(L, "a handler waits in cluster.propose and cluster.query, not by yielding");
-    }
-    fail(api, exchange);
+    api->running = NULL;
 }
 
 int exchange_unpark(lua_State *L)
@@ -238,7 +218,7 @@ int exchange_unpark(lua_State *L)
     exchange->parked = false;
     lua_xmove(L, thread, values);
     run(vm->api, exchange, values);
-    vm_enter(vm, vm->api->ports.budget_ms); /* the callback goes on */
+    vm_enter(vm, vm->api->ports.budget_ms); /* The callback continues with a new budget. */
     lua_pushboolean(L, true);
     return 1;
 }
@@ -255,12 +235,11 @@ struct api *api_new(const struct api_ports *ports)
 void api_free(struct api *api)
 {
     if (!api) return;
-    struct exchange **slots = api->exchanges.slots;
-    for (uint32_t i = 0; i < api->exchanges.count; i++) {
-        if (slots[i]->vm) abandon(api, slots[i], false);
-        memory_free(slots[i]);
+    for (size_t i = 0; i < api->slot_count; i++) {
+        if (api->slots[i]->vm) abandon(api, api->slots[i], false);
+        memory_free(api->slots[i]);
     }
-    memory_free(slots);
+    memory_free(api->slots);
     if (api->vm) retire(api->vm);
     buffer_deinit(&api->scratch);
     memory_free(api);
@@ -270,14 +249,14 @@ enum error_code api_load(struct api *api, struct slice bundle, struct slice conf
                          struct error *error)
 {
     assert(!api->running);
-    struct vm *vm = NULL, *before = api->vm;
+    struct vm *vm = NULL, *previous = api->vm;
     struct slice unused;
     if (bundle_file(bundle, "api.lua", &unused)) {
         vm = vm_new(api, bundle, config, names, error);
         if (!vm) return ERROR_SCRIPT;
     }
     api->vm = vm;
-    if (before) retire(before);
+    if (previous) retire(previous);
     return ERROR_OK;
 }
 
@@ -290,53 +269,43 @@ bool api_serve(struct api *api, uint64_t id, const struct http_request *request,
     if (!vm) return false;
     const struct route *route = routes_match(&vm->routes, request->method, request->path, literals, params, path_known);
     if (!route) return false;
-    struct thread thread = vm_take_thread(vm);
-    struct exchange *exchange = exchange_add(&api->exchanges, id);
+    struct exchange *exchange = exchange_add(api, id, route);
     struct error error = {.text = "the path or the query has a broken escape (%XX)"};
-    if (request_push(vm, thread.L, route, request, params) || retries_init(&exchange->retries, request, &error)) {
-        exchange_remove(&api->exchanges, exchange);
-        vm_give_thread(vm, thread);
-        respond_error(api, id, ERROR_BAD_REQUEST, error.text);
-        return true;
-    }
-    exchange->vm = vm;
-    exchange->thread = thread;
-    exchange->route = route;
-    vm->exchanges++;
-    run(api, exchange, 2);
+    if (request_push(exchange->thread.L, route, request, params) || retries_init(&exchange->retries, request, &error))
+        respond_error(api, abandon(api, exchange, false), ERROR_BAD_REQUEST, error.text);
+    else
+        run(api, exchange, 2);
     return true;
 }
 
 void api_reply(struct api *api, uint64_t request_id, const struct reply *reply)
 {
     assert(!api->running);
-    struct exchange *exchange = exchange_by_request_id(&api->exchanges, request_id);
-    if (!exchange) return; /* it was cancelled */
+    uint64_t slot = request_id % (1u << SLOT_BITS);
+    if (slot >= api->slot_count || api->slots[slot]->request_id != request_id) return; /* It was cancelled. */
+    struct exchange *exchange = api->slots[slot];
     exchange->request_id = 0;
     retries_reply(&exchange->retries, reply);
     run(api, exchange, cluster_push_reply(exchange->thread.L, reply, exchange->relays));
 }
 
+/* Searches all slots, since few exchanges are cancelled. */
 void api_cancel(struct api *api, uint64_t id)
 {
     assert(!api->running);
-    struct exchange *exchange = exchange_by_id(&api->exchanges, id);
-    if (exchange) abandon(api, exchange, false);
+    for (size_t i = 0; i < api->slot_count; i++) {
+        if (api->slots[i]->vm && api->slots[i]->id == id) abandon(api, api->slots[i], false);
+    }
 }
 
 void api_lead(struct api *api, uint64_t term)
 {
-    struct vm *vm = api->vm;
-    size_t count = vm != NULL ? vm->tasks.count : 0;
+    size_t count = api->vm != NULL ? api->vm->tasks.count : 0;
     for (size_t i = 0; i < count; i++) api_cancel(api, UINT64_MAX - i);
     for (size_t i = 0; i < count && term != 0; i++) {
-        struct exchange *exchange = exchange_add(&api->exchanges, UINT64_MAX - i);
-        exchange->vm = vm;
-        exchange->thread = vm_take_thread(vm);
-        exchange->route = &vm->tasks.list[i];
+        struct exchange *exchange = exchange_add(api, UINT64_MAX - i, &api->vm->tasks.list[i]);
         exchange->term = term;
         exchange->retries.owner = OWNER_APP;
-        vm->exchanges++;
         lua_rawgeti(exchange->thread.L, LUA_REGISTRYINDEX, exchange->route->handler);
         lua_pushinteger(exchange->thread.L, (lua_Integer)term);
         run(api, exchange, 1);
@@ -346,22 +315,24 @@ void api_lead(struct api *api, uint64_t term)
 void api_event(struct api *api, struct slice event)
 {
     assert(!api->running);
-    if (api->vm != NULL && api->vm->on_event != LUA_REFNIL) vm_event(api->vm, event);
+    if (api->vm != NULL) vm_call(api->vm, "on_event", api->vm->on_event, event, api->ports.budget_ms);
 }
 
-void api_log(struct api *api, enum log_level level, const char *text)
+/* ---- the log ---- */
+
+void api_log(lua_State *L, enum log_level level, const char *text)
 {
-    api->ports.log(api->ports.context, level, text);
+    const struct api_ports *ports = &vm_of(L)->api->ports;
+    ports->log(ports->context, level, text);
 }
 
-void api_log_values(lua_State *L, enum log_level level)
+const char *api_one_line(lua_State *L)
 {
-    api_log(vm_of(L)->api, level, value_join(L, NULL));
+    return luaL_gsub(L, luaL_gsub(L, lua_tostring(L, -1), "\n\t", " | "), "\n", " | ");
 }
 
 void api_log_failure(lua_State *L, const char *what)
 {
     lua_pushfstring(L, "%s failed: %s", what, lua_tostring(L, -1));
-    luaL_gsub(L, lua_tostring(L, -1), "\n\t", " | ");
-    api_log(vm_of(L)->api, LOG_LEVEL_ERROR, luaL_gsub(L, lua_tostring(L, -1), "\n", " | "));
+    api_log(L, LOG_LEVEL_ERROR, api_one_line(L));
 }

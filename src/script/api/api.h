@@ -20,53 +20,57 @@ struct api;
 
 struct api_ports {
     void *context;
-    /* To the host, which answers later, through api_reply with this request id. */
+    /* Passes a request to the host, which answers later through api_reply with this request id. */
     void (*submit)(void *context, uint64_t request_id, const struct request *request);
-    /* The one answer to an exchange that api_serve began; borrowed for the call. */
+    /* Delivers the one answer to an exchange that api_serve began. The response is borrowed for the call. */
     void (*respond)(void *context, uint64_t exchange, const struct http_response *response);
-    void (*get_report)(void *context, const char *what,
-                       struct buffer *out); /* "status", "members", "config": a value */
-    /* From JSON text to one msgpack value. BAD_REQUEST with the position. */
+    /* Appends the node's "status", "members" or "config" as one msgpack value. */
+    void (*get_report)(void *context, const char *what, struct buffer *out);
+    /* Converts JSON text to one msgpack value. Fails with BAD_REQUEST and the position. */
     enum error_code (*json_decode)(struct slice json, struct buffer *out, struct error *error);
     void (*log)(void *context, enum log_level level, const char *text);
-    size_t memory_max;  /* of the Lua state */
-    unsigned budget_ms; /* a handler is interrupted after this much processor time without a wait; 0: never */
+    size_t memory_max;  /* bytes of the Lua state */
+    unsigned budget_ms; /* A handler is interrupted after this much processor time without a wait; 0: never. */
 
-    /* The others may be null. */
-    /* In place of submit and respond, for `return cluster.relay(...)`: the reply answers the running exchange. */
+    /* The other ports may be null. */
+
+    /* Replaces submit and respond for `return cluster.relay(...)`: the host's reply answers the running exchange. */
     void (*relay)(void *context, const struct request *request);
-    void (*sleep)(void *context, uint64_t request_id, uint64_t ms); /* answered like submit, with nil */
-    /* The exchange's handler or task runs from now on; `name` is its route, or "task NAME". 0 and "": none does. */
+    /* Calls api_reply with nil after this time. */
+    void (*sleep)(void *context, uint64_t request_id, uint64_t ms);
+    /* Reports which handler or task runs from now on. `name` is its route, or "task NAME". 0 and "" mean none. */
     void (*runs)(void *context, uint64_t exchange, const char *name);
-    /* Starts an HTTP request (worker/http_client.h). After OK it is answered like submit. */
+    /* Starts an HTTP request (worker/http_client.h). If it returns OK, the answer comes through api_reply. */
     enum error_code (*fetch)(void *context, uint64_t request_id, struct slice options, struct error *error);
-    void (*forget)(void *context, uint64_t request_id); /* its handler or task was cancelled */
-    void (*tasks)(void *context, struct slice state);   /* one msgpack value: `tasks` of the node's status */
-    /* A script was stopped by api_interrupt, or has run out of memory: "stalled | stack traceback: ...". It must
-     * not return, because the script may have left its data half changed. */
+    /* Reports that the handler or task that waited for this request id was cancelled. */
+    void (*forget)(void *context, uint64_t request_id);
+    /* Reports `tasks` of the node's status, as one msgpack value. */
+    void (*tasks)(void *context, struct slice state);
+    /* Reports that a script was stopped by api_interrupt, or has run out of memory: "stalled | stack traceback: ...".
+     * This port must not return, because the script may have left its data half changed. */
     void (*fault)(void *context, const char *text);
 };
 
-struct api *api_new(const struct api_ports *ports); /* copies */
-/* Cancels all exchanges, calls api.stop(). Null is allowed. */
+struct api *api_new(const struct api_ports *ports); /* Copies the ports. */
+/* Cancels all exchanges and calls api.stop(). Null is allowed. */
 void api_free(struct api *api);
 
-/* Loads api.lua from the bundle into a new Lua state and calls its start(config), then stop() of the app before it. An
- * app without api.lua has no routes. config is one msgpack value. Handlers finish in the state that they began in.
- * `names` is as from fsm_names, and api.access may list only those; empty: the names are not known, and not checked.
- * SCRIPT with file, line and reason: the earlier routes stay. */
+/* Loads api.lua from the bundle into a new Lua state, calls its start(config), and then calls stop() of the previous
+ * app. Handlers finish in the state that they began in. An app without api.lua has no routes. `config` is one msgpack
+ * value. `names` comes from fsm_names, and api.access may list only those names; if it is empty, they are not checked.
+ * Fails with SCRIPT and the file, line and reason. The previous routes then stay. */
 enum error_code api_load(struct api *api, struct slice bundle, struct slice config, struct slice names,
                          struct error *error);
 
-/* Runs the handler of the route that matches, and answers through ports.respond, possibly before it returns. false: no
- * route matches; *path_known: one does with another method (405). `exchange` is the caller's number, unique until the
- * answer. The first `literals` segments of the path must be literals of the route: so a route for any path does not
- * hide /metrics, which the node answers itself. */
+/* Runs the handler of the route that matches, and answers through ports.respond, possibly before it returns. Returns
+ * false if no route matches; *path_known is then true if one matches with another method (405). `exchange` is the
+ * caller's number, unique until the answer. The first `literals` segments of the path must be literals of the route, so
+ * that a route for any path does not hide /metrics, which the node answers itself. */
 bool api_serve(struct api *api, uint64_t exchange, const struct http_request *request, size_t literals,
                bool *path_known);
-/* The host's answer to a request id; ignored if the exchange was cancelled. */
+/* Resumes the handler that waits for this request id. Does nothing if its exchange was cancelled. */
 void api_reply(struct api *api, uint64_t request_id, const struct reply *reply);
-/* The client has disconnected: ends the handler without an answer. */
+/* Ends a handler without an answer, because its client has disconnected. */
 void api_cancel(struct api *api, uint64_t exchange);
 
 /* Cancels the tasks that run. Unless `term` is 0, starts api.tasks with that term as the fence of their commands. They
@@ -78,29 +82,32 @@ void api_lead(struct api *api, uint64_t term);
 void api_event(struct api *api, struct slice event);
 
 /* Runs the callbacks of luv that are due. Call it again after the returned milliseconds, or when *descriptor is
- * readable. Either may be -1: none. */
+ * readable. Either may be -1, which means none. */
 int api_turn(struct api *api, int *descriptor);
 
 /* Calls ports.fault at the next Lua instruction of the running script. A signal handler may call this function, which
  * only sets a hook. `what` must stay valid. */
 void api_interrupt(struct api *api, const char *what);
 
-/* ---- what a node knows of an api.lua without running it; null stands for an app without one ---- */
+/* ---- outlines: what a node knows of an api.lua without running it; null stands for an app without one ---- */
 
 struct outline;
-void api_outline(const struct api *api, struct buffer *out); /* of a loaded api.lua */
-struct outline *outline_new(struct slice bytes);             /* copies; null: they are not valid */
+/* Appends the outline of the loaded api.lua, which must exist. */
+void api_outline(const struct api *api, struct buffer *out);
+/* Copies the bytes from api_outline. Returns null if they are not valid. */
+struct outline *outline_new(struct slice bytes);
 void outline_free(struct outline *outline);
-/* Would api_serve find a route? */
+/* Returns what api_serve would return, without running a handler. */
 bool outline_serves(const struct outline *outline, const struct http_request *request, size_t literals,
                     bool *path_known);
-/* The role that the app asks for, for a command or query that a client calls by its name; UNSET: none. */
+/* Returns the role that the app requires of a client that calls a command or query by its name, or UNSET. */
 enum role outline_access(const struct outline *outline, struct slice name);
-/* How many names of api.access need more than `role`. Unless `out` is null, appends a map of them: {NAME: true}. */
+/* Counts the names in api.access that need more than `role`. Unless `out` is null, appends them as {NAME: true}. */
 uint32_t outline_denied(const struct outline *outline, enum role role, struct buffer *out);
-enum role outline_access_max(const struct outline *outline); /* the highest role in api.access; UNSET: there is none */
-bool outline_is_public(const struct outline *outline);       /* its handlers decide for themselves who may call them */
-void outline_report(const struct outline *outline, struct buffer *out); /* roles and routes: see api/load.lua */
-bool outline_hears_events(const struct outline *outline);
+enum role outline_access_max(const struct outline *outline); /* Returns the highest role in api.access, or UNSET. */
+bool outline_is_public(const struct outline *outline);       /* Do the handlers decide who may call them? */
+bool outline_hears_events(const struct outline *outline);    /* Does the app have api.on_event? */
+/* Appends the roles and the routes as lua/moonclave/api/load.lua describes them, or nil. */
+void outline_report(const struct outline *outline, struct buffer *out);
 
 #endif

@@ -13,45 +13,43 @@
 #include <math.h>
 #include <string.h>
 
-/* Errors of the cluster, and the app's own (REJECTED): an app's "timeout" does not mean that the command's outcome is
- * unknown. */
+/* The cluster's errors and the app's own (REJECTED) have different metatables, because an app's "timeout" does not
+ * mean that the command's outcome is unknown. */
 #define ERROR_METATABLE     "moonclave.error"
 #define REJECTION_METATABLE "moonclave.rejection"
 
-/* ---- asking ---- */
+/* ---- requests ---- */
 
-static const struct question {
+static const struct verb {
     const char *name;
     enum request_kind kind;
     const char *options;
     bool relays; /* returns an HTTP response */
-} questions[] = {
+} verbs[] = {
     {"propose", REQUEST_COMMAND, "timeout, key, session, sequence, term", false},
     {"relay", REQUEST_COMMAND, "timeout, key, session, sequence, term", true},
     {"query", REQUEST_QUERY, "consistency, timeout", false},
     {"admin", REQUEST_ADMIN, "timeout", false},
 };
 
-/* For the sessions of cluster.session(), which belong to the app. */
-static const struct question propose_in_session = {"propose", REQUEST_COMMAND, "timeout, session, sequence", false};
+/* The sessions of cluster.session() use this verb, because they belong to the app and not to a client. */
+static const struct verb propose_in_session = {"propose", REQUEST_COMMAND, "timeout, session, sequence", false};
 
 static void check_waiting(lua_State *L, const char *name)
 {
-    if (vm_of(L)->api->running && lua_isyieldable(L)) return;
+    if (exchange_can_wait(L)) return;
     luaL_error(L, "cluster.%s waits: it can only be called while a request is handled or a task runs", name);
 }
 
-/* A mistyped option would have no effect. */
-static void check_names(lua_State *L, const struct question *question)
+/* Raises an error for an unknown option, which would otherwise have no effect. */
+static void check_names(lua_State *L, const struct verb *verb)
 {
     luaL_checktype(L, 3, LUA_TTABLE);
-    lua_pushnil(L);
-    while (lua_next(L, 3)) {
-        lua_pop(L, 1);
-        const char *option = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : "";
-        if (!slice_is_listed(slice_text(option), question->options))
-            luaL_error(L, "cluster.%s has no option %s: it has %s", question->name, luaL_tolstring(L, -1, NULL),
-                       question->options);
+    for (lua_pushnil(L); lua_next(L, 3); lua_pop(L, 1)) {
+        const char *option = lua_type(L, -2) == LUA_TSTRING ? lua_tostring(L, -2) : "";
+        if (!slice_is_listed(slice_text(option), verb->options))
+            luaL_error(L, "cluster.%s has no option %s: it has %s", verb->name, luaL_tolstring(L, -2, NULL),
+                       verb->options);
     }
 }
 
@@ -66,16 +64,14 @@ static bool consistency_option(lua_State *L, struct request *request)
         request->consistency = (enum consistency)i;
         return true;
     }
-    lua_pushnil(L);
-    cluster_push_error(L, ERROR_BAD_REQUEST, "consistency is \"linearizable\", \"lease\" or \"stale\"");
+    cluster_push_failure(L, ERROR_BAD_REQUEST, "consistency is \"linearizable\", \"lease\" or \"stale\"");
     return false;
 }
 
-/* false: a client may have given a wrong value, and nil and an error are pushed. */
+/* Returns false, and pushes nil and an error, for a wrong value that may have come from a client. */
 static bool read_options(lua_State *L, struct request *request)
 {
     if (lua_isnil(L, 3)) return true;
-    luaL_checktype(L, 3, LUA_TTABLE);
     if (lua_getfield(L, 3, "timeout") != LUA_TNIL) {
         lua_Number seconds = lua_isnumber(L, -1) ? lua_tonumber(L, -1) : 0;
         luaL_argcheck(L, seconds > 0 && isfinite(seconds), 3, "timeout is a number of seconds");
@@ -99,7 +95,7 @@ static uint64_t integer_option(lua_State *L, const char *name)
  * A key that the app chooses is the app's, so that it is the same in all handlers and tasks. A session that a handler
  * names by its number is its client's: a handler that passes on what it is sent gives nobody access to other sessions.
  */
-static bool read_once(lua_State *L, const struct question *question, struct request *request)
+static bool read_idempotency(lua_State *L, const struct verb *verb, struct request *request)
 {
     struct retries *retries = &vm_of(L)->api->running->retries;
     int type = LUA_TNIL;
@@ -114,12 +110,11 @@ static bool read_once(lua_State *L, const struct question *question, struct requ
     if (type != LUA_TNIL && type != LUA_TSTRING && !never) luaL_error(L, "key is a string, or false");
     bool in_session = request->session != 0 || request->sequence != 0;
     if (in_session && type == LUA_TSTRING) luaL_error(L, "a command is in a session or under a key, not both");
-    if (in_session && question != &propose_in_session) request->provenance.owner = retries->owner;
+    if (in_session && verb != &propose_in_session) request->provenance.owner = retries->owner;
     if (!in_session && type == LUA_TNIL && retries->key_size > 0) retries_number(retries, value_text(L, 1), request);
     struct error error;
     if (type != LUA_TSTRING || request_key(request, value_text(L, -1), 0, &error) == ERROR_OK) return true;
-    lua_pushnil(L);
-    cluster_push_error(L, ERROR_BAD_REQUEST, error.text);
+    cluster_push_failure(L, ERROR_BAD_REQUEST, error.text);
     return false;
 }
 
@@ -146,10 +141,8 @@ static int submit(lua_State *L, struct request *request, const char *name, bool 
         lua_pushinteger(L, 200);
         return 1;
     }
-    api->running->relays = relays;
     retries_await(&api->running->retries, request);
-    uint64_t request_id = exchange_wait(&api->exchanges, api->running);
-    api->ports.submit(api->ports.context, request_id, request);
+    api->ports.submit(api->ports.context, exchange_wait(api, relays), request);
     return vm_wait(L);
 }
 
@@ -165,33 +158,38 @@ static int failed(lua_State *L, bool relays)
     return 2;
 }
 
-/* propose(name, arguments [, {timeout=, key=, session=, sequence=}]), query(name, arguments [, {consistency=,
- * timeout=}]) and admin(action, arguments [, {timeout=}]) -> result; or nil, err. relay, like propose -> status, body.
- * The upvalue is the question. */
-static int ask(lua_State *L)
+/* Writes [name, arguments], from the stack indexes 1 and 2, to the scratch buffer, and returns that. */
+static struct buffer *write_call(lua_State *L)
 {
-    const struct question *question = lua_touserdata(L, lua_upvalueindex(1));
-    struct request request = {.kind = question->kind, .provenance.owner = OWNER_APP};
-    luaL_checkstring(L, 1);
-    lua_settop(L, 3);
-    check_waiting(L, question->name);
-    if (!lua_isnil(L, 3)) check_names(L, question);
-    if (!read_options(L, &request)) return failed(L, question->relays);
     struct buffer *body = &vm_of(L)->api->scratch;
     buffer_clear(body);
     mp_write_array(body, 2);
     mp_write_string(body, value_text(L, 1));
-    if (lua_isnil(L, 2)) {
-        mp_write_array(body, 0); /* an empty table: commands index their arguments */
-    } else {
+    if (lua_isnil(L, 2))
+        mp_write_array(body, 0); /* Commands index their arguments, so they get an empty table. */
+    else
         value_encode(L, 2, body);
-    }
-    request.body = buffer_slice(body);
-    if (request.kind == REQUEST_COMMAND && !read_once(L, question, &request)) return failed(L, question->relays);
-    return submit(L, &request, question->name, question->relays);
+    return body;
 }
 
-/* ---- answers ---- */
+/* propose(name, arguments [, {timeout=, key=, session=, sequence=}]), query(name, arguments [, {consistency=,
+ * timeout=}]) and admin(action, arguments [, {timeout=}]) -> result; or nil, err. relay, like propose -> status, body.
+ * The upvalue is the verb. */
+static int call_cluster(lua_State *L)
+{
+    const struct verb *verb = lua_touserdata(L, lua_upvalueindex(1));
+    struct request request = {.kind = verb->kind, .provenance.owner = OWNER_APP};
+    luaL_checkstring(L, 1);
+    lua_settop(L, 3);
+    check_waiting(L, verb->name);
+    if (!lua_isnil(L, 3)) check_names(L, verb);
+    if (!read_options(L, &request)) return failed(L, verb->relays);
+    request.body = buffer_slice(write_call(L));
+    if (request.kind == REQUEST_COMMAND && !read_idempotency(L, verb, &request)) return failed(L, verb->relays);
+    return submit(L, &request, verb->name, verb->relays);
+}
+
+/* ---- replies and errors ---- */
 
 int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays)
 {
@@ -209,8 +207,8 @@ int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays)
     if (reply->code && value_push(L, &reader) && lua_istable(L, -1)) {
         luaL_setmetatable(L, code == ERROR_REJECTED ? REJECTION_METATABLE : ERROR_METATABLE);
     } else {
-        lua_settop(L, top + 1);
-        cluster_push_error(L, code, NULL);
+        lua_settop(L, top);
+        cluster_push_failure(L, code, NULL);
     }
     return failed(L, relays);
 }
@@ -224,17 +222,19 @@ static bool has_metatable(lua_State *L, int index, const char *name)
     return same;
 }
 
-void cluster_push_error(lua_State *L, enum error_code code, const char *message)
+int cluster_push_failure(lua_State *L, enum error_code code, const char *message)
 {
+    lua_pushnil(L);
     lua_createtable(L, 0, 2);
     lua_pushstring(L, error_name(code));
     lua_setfield(L, -2, "code");
     lua_pushstring(L, message ? message : error_help(code));
     lua_setfield(L, -2, "message");
     luaL_setmetatable(L, ERROR_METATABLE);
+    return 2;
 }
 
-/* "conflict: the key has changed" */
+/* Returns a text like "conflict: the key has changed". */
 int cluster_error_text(lua_State *L)
 {
     lua_settop(L, 1);
@@ -276,23 +276,10 @@ static int http_status(lua_State *L)
     return 1;
 }
 
-/* ---- the rest ---- */
+/* ---- reports and the log ---- */
 
-int cluster_sleep(lua_State *L)
-{
-    struct api *api = vm_of(L)->api;
-    lua_Number ms = luaL_checknumber(L, 1);
-    luaL_argcheck(L, ms >= 0 && ms < 1e15, 1, "milliseconds, from 0");
-    if (!api->running || !lua_isyieldable(L) || !api->ports.sleep)
-        return luaL_error(L, "sleep waits: it can only be called in a handler or a task");
-    api->running->relays = false;
-    uint64_t request_id = exchange_wait(&api->exchanges, api->running);
-    api->ports.sleep(api->ports.context, request_id, (uint64_t)ceil(ms));
-    return vm_wait(L);
-}
-
-/* status(), members(), config() -> the same as GET /v1/status ... The upvalue is the name. */
-static int tell(lua_State *L)
+/* status(), members() and config() return what GET /v1/NAME answers. The upvalue is the name. */
+static int get_report(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
     buffer_clear(&api->scratch);
@@ -308,7 +295,7 @@ static int write_log(lua_State *L)
     static const char *const names[] = {"debug", "info", "warn", "error", NULL};
     enum log_level level = (enum log_level)luaL_checkoption(L, 1, NULL, names);
     lua_remove(L, 1);
-    api_log_values(L, level);
+    api_log(L, level, value_join(L, NULL));
     return 0;
 }
 
@@ -331,30 +318,10 @@ static int manage(lua_State *L)
     return submit(L, &request, "session", false);
 }
 
-/* code_of(err) -> the code of one of the cluster's errors, else false: an app's own "timeout" is a known outcome */
-static int code_of(lua_State *L)
-{
-    if (has_metatable(L, 1, ERROR_METATABLE))
-        lua_getfield(L, 1, "code");
-    else
-        lua_pushboolean(L, false);
-    return 1;
-}
-
 /* means_retry(err) -> does this refusal by the app mean "try again"? */
 static int means_retry(lua_State *L)
 {
     lua_pushboolean(L, request_is_retry_status(cluster_error_status(L, 1)));
-    return 1;
-}
-
-static int failure(lua_State *L)
-{
-    size_t size;
-    const char *name = luaL_checklstring(L, 1, &size);
-    enum error_code code;
-    if (!error_from_name(name, size, &code)) code = ERROR_INTERNAL;
-    cluster_push_error(L, code, luaL_checkstring(L, 2));
     return 1;
 }
 
@@ -363,12 +330,11 @@ static void session_open(lua_State *L)
 {
     library_push(L, "moonclave/api/session.lua");
     lua_pushlightuserdata(L, (void *)(uintptr_t)&propose_in_session);
-    lua_pushcclosure(L, ask, 1);
+    lua_pushcclosure(L, call_cluster, 1);
     lua_pushcfunction(L, manage);
-    lua_pushcfunction(L, code_of);
     lua_pushcfunction(L, means_retry);
-    lua_pushcfunction(L, failure);
-    lua_call(L, 5, 1);
+    luaL_getmetatable(L, ERROR_METATABLE);
+    lua_call(L, 4, 1);
     lua_setfield(L, -2, "session");
 }
 
@@ -377,11 +343,7 @@ static void session_open(lua_State *L)
 /* poll(name, arguments, tag, wait_ms) -> the host's reply; or nil, err */
 static int poll_live(lua_State *L)
 {
-    struct buffer *body = &vm_of(L)->api->scratch;
-    buffer_clear(body);
-    mp_write_array(body, 2);
-    mp_write_string(body, value_text(L, 1));
-    value_encode(L, 2, body);
+    struct buffer *body = write_call(L);
     live_body_end(body, value_text(L, 3), (uint64_t)lua_tointeger(L, 4));
     struct request request = {.kind = REQUEST_LIVE, .body = buffer_slice(body), .provenance.owner = OWNER_APP};
     return submit(L, &request, "live", false);
@@ -405,7 +367,7 @@ static void live_open(lua_State *L)
 int cluster_open(lua_State *L)
 {
     static const luaL_Reg functions[] = {{"http_status", http_status}, {"log", write_log}, {NULL, NULL}};
-    static const char *const told[] = {"status", "members", "config"};
+    static const char *const reports[] = {"status", "members", "config"};
     static const char *const errors[] = {ERROR_METATABLE, REJECTION_METATABLE};
     for (size_t i = 0; i < sizeof errors / sizeof *errors; i++) {
         luaL_newmetatable(L, errors[i]);
@@ -414,15 +376,15 @@ int cluster_open(lua_State *L)
     }
     luaL_newmetatable(L, RESULT_METATABLE);
     luaL_newlib(L, functions);
-    for (size_t i = 0; i < sizeof questions / sizeof *questions; i++) {
-        lua_pushlightuserdata(L, (void *)(uintptr_t)&questions[i]);
-        lua_pushcclosure(L, ask, 1);
-        lua_setfield(L, -2, questions[i].name);
+    for (size_t i = 0; i < sizeof verbs / sizeof *verbs; i++) {
+        lua_pushlightuserdata(L, (void *)(uintptr_t)&verbs[i]);
+        lua_pushcclosure(L, call_cluster, 1);
+        lua_setfield(L, -2, verbs[i].name);
     }
-    for (size_t i = 0; i < sizeof told / sizeof *told; i++) {
-        lua_pushstring(L, told[i]);
-        lua_pushcclosure(L, tell, 1);
-        lua_setfield(L, -2, told[i]);
+    for (size_t i = 0; i < sizeof reports / sizeof *reports; i++) {
+        lua_pushstring(L, reports[i]);
+        lua_pushcclosure(L, get_report, 1);
+        lua_setfield(L, -2, reports[i]);
     }
     luaL_loadbuffer(L, RELAY, sizeof RELAY - 1, "=cluster.relay");
     lua_getfield(L, -2, "relay");

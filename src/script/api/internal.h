@@ -1,17 +1,8 @@
 /*
- * Shared by the files of the API VM:
+ * What the files of the API VM share. README.md lists them.
  *
- *   api.c           serving: an exchange's life from api_serve to its one answer
- *   vm.c        one loaded app: its Lua state, budgets, require, threads
- *   modules.c   modules in C
- *   routes.c    which route matches a request; outlines
- *   request.c   the request as a handler sees it, and what it returns
- *   cluster.c   moonclave.cluster
- *   retries.c   the commands of a handler under the Idempotency-Key of its request
- *   tasks.c     api.tasks and moonclave.http
- *
- * Each api_load makes a new Lua state, so that nothing of an older version is left in a newer one. Handlers finish
- * in the state that they began in; it is closed after the last of them.
+ * Each api_load makes a new Lua state, so that nothing of an older version is left in a newer one. Handlers finish in
+ * the state that they began in, which is closed after the last of them.
  */
 #ifndef MOONCLAVE_SCRIPT_API_INTERNAL_H
 #define MOONCLAVE_SCRIPT_API_INTERNAL_H
@@ -26,8 +17,7 @@
 #define API_LOAD_BUDGET_MS 2000 /* for loading an app with its start(), and for its stop() */
 #define API_HEADERS_MAX    64   /* in a response */
 #define IDLE_THREADS_MAX   64
-#define EXCHANGE_BUCKETS   1024
-#define PARKED             "moonclave.parked" /* in the registry: thread -> exchange, of handlers that ever were */
+#define PARKED             "moonclave.parked" /* in the registry: thread -> exchange, for handlers that have been parked */
 #define RESULT_METATABLE   "result of cluster.relay" /* a userdata: one msgpack value */
 #define VM_INTERRUPTED     "interrupted: it computed for more than %d ms without waiting"
 
@@ -80,7 +70,7 @@ struct vm {
 
     /* the budget of the running script */
     bool exhausted;             /* its time is up */
-    uint64_t started_ns;        /* CPU time at the first look; 0: not looked yet */
+    uint64_t started_ns;        /* processor time at the first check; 0: not checked yet */
     uint64_t budget_ns;         /* 0: no limit */
     const char *volatile fault; /* why it is interrupted from outside; null: it is not */
     struct heap heap;           /* limited while scripts run */
@@ -98,37 +88,32 @@ struct retries {
     enum awaits { AWAITS_NOTHING, AWAITS_NUMBERED, AWAITS_INPUT } awaits; /* what the next reply answers */
 };
 
+/* One run of a handler or of a task. */
 struct exchange {
-    uint64_t id;         /* the caller's */
-    uint64_t request_id; /* it waits for this reply; 0: it runs, or is free */
-    struct vm *vm;
+    uint64_t id;         /* the caller's number for it */
+    uint64_t request_id; /* of the reply that it waits for; 0: it runs, or is free */
+    struct vm *vm;       /* null: it is free */
     struct thread thread;
     const struct route *route;
     struct retries retries;
-    bool relays;   /* it waits in cluster.relay */
-    bool relayed;  /* the node answers it */
-    bool parked;   /* it has yielded, for a callback of luv to resume it */
-    uint64_t term; /* a task: the fence of its commands; 0: a handler */
+    bool relays;   /* It waits in cluster.relay. */
+    bool relayed;  /* The node answers it. */
+    bool parked;   /* It has yielded, for a callback of luv to resume it. */
+    uint64_t term; /* For a task, the fence of its commands. 0 for a handler. */
     uint32_t slot;
-    struct exchange *next; /* in its bucket, or in the list of free exchanges */
-};
-
-struct exchanges {
-    struct exchange **slots; /* all exchanges, free ones included */
-    size_t capacity;
-    uint32_t count;
-    struct exchange *buckets[EXCHANGE_BUCKETS]; /* by id */
-    struct exchange *free;
-    uint64_t waits;
+    struct exchange *next_free;
 };
 
 struct api {
     struct api_ports ports;
-    struct vm *vm; /* null: no api.lua */
-    struct exchanges exchanges;
-    struct vm *entered; /* in which a script runs; null: none */
+    struct vm *vm;           /* null: the app has no api.lua */
+    struct exchange **slots; /* all exchanges, free ones included */
+    size_t slot_count, slot_capacity;
+    struct exchange *free;
+    uint64_t waits;     /* how many request ids were given out */
+    struct vm *entered; /* in which a script runs; null: none runs */
     struct exchange *running;
-    struct buffer scratch; /* for one call */
+    struct buffer scratch; /* valid for one call */
 };
 
 /* New threads copy the extra space of their state, so this works within any coroutine. */
@@ -138,84 +123,85 @@ static inline struct vm *vm_of(lua_State *L)
 }
 
 /* ---- api.c ---- */
-uint64_t exchange_wait(struct exchanges *exchanges, struct exchange *exchange); /* gives it a new request id */
-/* unpark(thread, ...) -> resumes a parked handler, like coroutine.resume */
+/* Can this thread wait for a reply? Only a handler or a task can, and only where Lua can yield. */
+bool exchange_can_wait(lua_State *L);
+/* Gives the running exchange a new request id to wait for, and returns it. `relays`: see cluster_push_reply. */
+uint64_t exchange_wait(struct api *api, bool relays);
+/* unpark(thread, ...) resumes a parked handler, like coroutine.resume. */
 int exchange_unpark(lua_State *L);
-void api_log(struct api *api, enum log_level level, const char *text);
-/* Logs all values on the stack in one line, as print would show them. */
-void api_log_values(lua_State *L, enum log_level level);
-/* Logs "WHAT failed: " and the traceback on top in one line. Leaves values on the stack. */
+void api_log(lua_State *L, enum log_level level, const char *text);
+/* Logs "WHAT failed: " and the traceback on top of the stack in one line. Leaves values on the stack. */
 void api_log_failure(lua_State *L, const char *what);
+const char *api_one_line(lua_State *L); /* Pushes and returns the traceback on top, with " | " between its lines. */
 
 /* ---- vm.c ---- */
-/* Loads api.lua and calls its start(config). Null: SCRIPT. */
+/* Loads api.lua and calls its start(config). Returns null after the error SCRIPT. */
 struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, struct slice names, struct error *error);
-void vm_stop(struct vm *vm);                      /* calls api.stop(); logs its errors */
-void vm_event(struct vm *vm, struct slice event); /* the same for api.on_event(event) */
+/* Calls api.NAME with one msgpack value, or with nil if the bytes are empty. `function` is its reference, or LUA_REFNIL
+ * if the app has no such function. Logs its errors. */
+void vm_call(struct vm *vm, const char *name, int function, struct slice argument, unsigned budget_ms);
 void vm_free(struct vm *vm);
-void vm_enter(struct vm *vm, unsigned budget_ms); /* before scripts run */
+void vm_enter(struct vm *vm, unsigned budget_ms); /* Starts a budget. Call it before scripts run. */
 void vm_leave(struct vm *vm);
-void vm_fault(lua_State *L, const char *what); /* calls ports.fault with this thread's traceback; never returns */
+void vm_fault(lua_State *L, const char *what); /* Calls ports.fault with this thread's traceback, and never returns. */
 struct thread vm_take_thread(struct vm *vm);
-/* Gives back a thread that has returned, to be used again; or closes one that has failed or was cancelled. */
-void vm_give_thread(struct vm *vm, struct thread thread);
+void vm_give_thread(struct vm *vm, struct thread thread); /* Keeps a thread that has returned, to be used again. */
+/* Closes a thread that has failed or was cancelled. */
 void vm_close_thread(struct vm *vm, struct thread thread, bool interrupted);
-int vm_wait(lua_State *L);                /* yields to the host, through the script's own coroutines */
-bool vm_is_wait(lua_State *L, int index); /* is it the value that vm_wait yields? */
+int vm_wait(lua_State *L);                /* Yields to the host, through the script's own coroutines. */
+bool vm_is_wait(lua_State *L, int index); /* Is it the value that vm_wait yields? */
 /* Takes the error from the top of `from` and pushes it on the VM's stack as text. */
 const char *vm_error_text(struct vm *vm, lua_State *from);
 
 /* ---- modules.c ---- */
-/* Changes package.searchers at `searchers`: modules in C are opened on the main thread, and stay loaded. */
-void modules_open(lua_State *L, int searchers);
+/* Changes package.searchers, on top of the stack: modules in C are opened on the main thread, and stay loaded. */
+void modules_open(lua_State *L);
 
 /* ---- routes.c ---- */
 void routes_deinit(struct routes *routes);
-void routes_add(struct routes *routes, const char *pattern, int handler); /* copies the pattern, which is valid */
-void routes_sort(struct routes *routes);                                  /* into the order of matching */
+void routes_add(struct routes *routes, const char *pattern, int handler); /* Copies the pattern, which is valid. */
+void routes_sort(struct routes *routes); /* Puts the routes into the order in which they are tried. */
 
-/* The route for a request, or null. GET routes also serve HEAD, unless a HEAD route matches. params[i] is the part of
- * the path for the route's i-th parameter (or rest), not decoded. *path_known, `literals`: see api_serve. */
+/* Returns the route for a request, or null. GET routes also serve HEAD, unless a HEAD route matches. params[i] is the
+ * part of the path for the route's i-th parameter (or rest), not decoded. *path_known, `literals`: see api_serve. */
 const struct route *routes_match(const struct routes *routes, struct slice method, struct slice path, size_t literals,
                                  struct slice params[ROUTE_SEGMENTS_MAX], bool *path_known);
 
 /* ---- retries.c ---- */
-/* `retries` is zero. BAD_REQUEST: the request's Idempotency-Key is not valid. */
+/* `retries` must be zero. Fails with BAD_REQUEST if the request's Idempotency-Key is not valid. */
 enum error_code retries_init(struct retries *retries, const struct http_request *request, struct error *error);
-/* Puts a command, whose body is set, under the request's key. There must be one. */
+/* Puts a command, whose body is set, under the request's key. The request must have a key. */
 void retries_number(struct retries *retries, struct slice name, struct request *command);
-/* The handler begins to wait for the cluster's reply to this request. */
+/* Notes that the handler begins to wait for the cluster's reply to this request. */
 void retries_await(struct retries *retries, const struct request *request);
-/* The handler is resumed with this reply, from the cluster or from elsewhere. */
+/* Notes that the handler is resumed with this reply, from the cluster or from elsewhere. */
 void retries_reply(struct retries *retries, const struct reply *reply);
 
 /* ---- tasks.c ---- */
-void tasks_open(lua_State *L);      /* pushes the function that takes api.tasks */
-int http_client_open(lua_State *L); /* pushes the module */
+void tasks_open(lua_State *L);      /* Pushes the function that takes api.tasks. */
+int tasks_sleep(lua_State *L);      /* sleep(ms) */
+int http_client_open(lua_State *L); /* Pushes moonclave.http. */
 
 /* ---- request.c ---- */
 int request_json(lua_State *L);  /* request:json() */
-void request_open(lua_State *L); /* once for each Lua state */
-/* Pushes a function and its two arguments for a thread to run. BAD_REQUEST: a broken escape. */
-enum error_code request_push(struct vm *vm, lua_State *L, const struct route *route, const struct http_request *request,
+void request_open(lua_State *L); /* Call it once for each Lua state. */
+/* Pushes a function and its two arguments for a thread to run. Fails with BAD_REQUEST for a broken escape. */
+enum error_code request_push(lua_State *L, const struct route *route, const struct http_request *request,
                              const struct slice *params);
-/* Makes a response of the error on top of a thread, if it is an error for the client: a table with a code. The
- * response's body is in `body`. false: it is another error, and the stack is unchanged. */
+/* If the error on top of a thread is meant for the client (a table with a code), makes a response of it, whose body is
+ * in `body`. Returns false for any other error, and leaves the stack unchanged. */
 bool refusal_read(struct vm *vm, lua_State *from, struct buffer *body, struct http_response *response);
-/* Reads the values that a handler returned; the response borrows from the thread and from `body`. */
-struct response_headers {
-    struct http_header list[API_HEADERS_MAX];
-};
-void response_read(lua_State *L, const struct buffer *body, struct response_headers *headers,
+/* Reads the values that a handler returned. The response borrows from the thread, `body` and `headers`. */
+void response_read(lua_State *L, const struct buffer *body, struct http_header headers[API_HEADERS_MAX],
                    struct http_response *response);
 
 /* ---- cluster.c ---- */
-int cluster_sleep(lua_State *L); /* sleep(ms) */
-int cluster_open(lua_State *L);  /* pushes the module */
-/* Pushes the values that propose, query or relay return for this reply; returns how many. */
+int cluster_open(lua_State *L); /* Pushes moonclave.cluster. */
+/* Pushes the results of propose or query for this reply, or those of relay if `relays` is true. Returns how many. */
 int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays);
-void cluster_push_error(lua_State *L, enum error_code code, const char *message);
-int cluster_error_status(lua_State *L, int index); /* the HTTP status for an error */
-int cluster_error_text(lua_State *L);              /* tostring of an error table */
+/* Pushes nil and one of the cluster's errors, and returns 2. A null message stands for the code's help text. */
+int cluster_push_failure(lua_State *L, enum error_code code, const char *message);
+int cluster_error_status(lua_State *L, int index); /* Returns the HTTP status for an error. */
+int cluster_error_text(lua_State *L);              /* Is the __tostring of an error table. */
 
 #endif

@@ -31,7 +31,7 @@ static int open_on_main_thread(lua_State *L)
     return status == LUA_OK ? 1 : lua_error(L);
 }
 
-/* For luv_set_callback. Returns the number of results, or a negative number after an error. */
+/* luv calls every callback through this function. Returns the number of results, or a negative status. */
 static int call_back(lua_State *L, int arguments, int results, int flags)
 {
     (void)flags;
@@ -73,11 +73,11 @@ static int search(lua_State *L)
     return 2;
 }
 
-void modules_open(lua_State *L, int searchers)
+void modules_open(lua_State *L)
 {
-    searchers = lua_absindex(L, searchers);
+    int searchers = lua_gettop(L);
     lua_Integer last = (lua_Integer)lua_rawlen(L, searchers);
-    for (lua_Integer i = last - 1; i <= last; i++) { /* these two find modules in C */
+    for (lua_Integer i = last - 1; i <= last; i++) { /* The last two searchers find modules in C. */
         lua_rawgeti(L, searchers, i);
         lua_pushcclosure(L, search, 1);
         lua_rawseti(L, searchers, i);

@@ -47,19 +47,14 @@ static void flatten_headers(lua_State *L)
     if (lua_isnil(L, 3)) return;
     if (!lua_istable(L, 3)) luaL_error(L, "a handler's headers must be a table, not a %s", luaL_typename(L, 3));
     lua_newtable(L);
-    lua_pushnil(L);
-    while (lua_next(L, 3)) {
+    for (lua_pushnil(L); lua_next(L, 3); lua_settop(L, 5)) {
         if (lua_type(L, 5) != LUA_TSTRING)
             luaL_error(L, "a header's name must be a string, not a %s", luaL_typename(L, 5));
         if (lua_istable(L, 6)) {
-            for (lua_Integer i = 1; lua_geti(L, 6, i) != LUA_TNIL; i++) {
-                add_header(L, 4, 5, 7);
-                lua_settop(L, 6);
-            }
+            for (lua_Integer i = 1; lua_geti(L, 6, i) != LUA_TNIL; i++, lua_settop(L, 6)) add_header(L, 4, 5, 7);
         } else {
             add_header(L, 4, 5, 6);
         }
-        lua_settop(L, 5);
     }
     lua_settop(L, 4);
     lua_replace(L, 3);
@@ -97,7 +92,7 @@ static int handle(lua_State *L)
     return handled(L, LUA_OK, 0);
 }
 
-/* In protected mode: (error, buffer) -> status. Writes {"error": the table, with a message} to the buffer. */
+/* Runs in protected mode: (error, buffer) -> status. Writes {"error": the table, with a message} to the buffer. */
 static int encode_refusal(lua_State *L)
 {
     struct buffer *body = lua_touserdata(L, 2);
@@ -132,10 +127,10 @@ static struct slice string_at(lua_State *L, int table, lua_Integer i)
     return text;
 }
 
-void response_read(lua_State *L, const struct buffer *body, struct response_headers *headers,
+void response_read(lua_State *L, const struct buffer *body, struct http_header headers[API_HEADERS_MAX],
                    struct http_response *response)
 {
-    *response = (struct http_response){.status = (int)lua_tointeger(L, 1), .headers = headers->list};
+    *response = (struct http_response){.status = (int)lua_tointeger(L, 1), .headers = headers};
     if (lua_type(L, 2) == LUA_TSTRING) {
         response->kind = HTTP_BODY_BYTES;
         response->body = value_text(L, 2);
@@ -145,8 +140,8 @@ void response_read(lua_State *L, const struct buffer *body, struct response_head
     }
     size_t count = lua_istable(L, 3) ? (size_t)lua_rawlen(L, 3) / 2 : 0;
     for (size_t i = 0; i < count; i++) {
-        headers->list[i].name = string_at(L, 3, (lua_Integer)(2 * i + 1));
-        headers->list[i].value = string_at(L, 3, (lua_Integer)(2 * i + 2));
+        headers[i].name = string_at(L, 3, (lua_Integer)(2 * i + 1));
+        headers[i].value = string_at(L, 3, (lua_Integer)(2 * i + 2));
     }
     response->header_count = count;
 }
@@ -170,9 +165,7 @@ int request_json(lua_State *L)
     struct mp_reader reader = mp_reader_of(buffer_slice(&api->scratch));
     if (code == ERROR_OK && value_push_arguments(L, &reader) && !lua_isnil(L, -1)) return 1;
     const char *text = lua_pushfstring(L, "the body is not the JSON that was expected: %s", error.text);
-    lua_pushnil(L);
-    cluster_push_error(L, ERROR_BAD_REQUEST, text);
-    return 2;
+    return cluster_push_failure(L, ERROR_BAD_REQUEST, text);
 }
 
 void request_open(lua_State *L)
@@ -191,9 +184,9 @@ static void set_string(lua_State *L, const char *name, struct slice value)
     lua_setfield(L, -2, name);
 }
 
-static enum error_code push_params(struct vm *vm, lua_State *L, const struct route *route, const struct slice *params)
+static enum error_code push_params(lua_State *L, const struct route *route, const struct slice *params)
 {
-    struct buffer *decoded = &vm->api->scratch;
+    struct buffer *decoded = &vm_of(L)->api->scratch;
     lua_newtable(L);
     for (size_t i = 0; i < route->segment_count; i++) {
         const struct segment *segment = &route->segments[i];
@@ -207,13 +200,13 @@ static enum error_code push_params(struct vm *vm, lua_State *L, const struct rou
     return ERROR_OK;
 }
 
-static enum error_code push_query(struct vm *vm, lua_State *L, struct slice query)
+static enum error_code push_query(lua_State *L, struct slice query)
 {
     if (query.size == 0) {
         lua_newtable(L);
         return ERROR_OK;
     }
-    struct buffer *decoded = &vm->api->scratch;
+    struct buffer *decoded = &vm_of(L)->api->scratch;
     buffer_clear(decoded);
     if (uri_query_to_value(query, decoded)) return ERROR_BAD_REQUEST;
     struct mp_reader reader = mp_reader_of(buffer_slice(decoded));
@@ -239,7 +232,7 @@ static void push_headers(lua_State *L, const struct http_request *request)
     }
 }
 
-enum error_code request_push(struct vm *vm, lua_State *L, const struct route *route, const struct http_request *request,
+enum error_code request_push(lua_State *L, const struct route *route, const struct http_request *request,
                              const struct slice *params)
 {
     lua_pushcfunction(L, handle);
@@ -253,10 +246,10 @@ enum error_code request_push(struct vm *vm, lua_State *L, const struct route *ro
     set_string(L, "name", slice_text(request->access != NULL ? request->access->name : ""));
     set_string(L, "role", slice_text(role_name(request->access != NULL ? request->access->role : ROLE_ANYBODY)));
     lua_setfield(L, -2, "identity");
-    enum error_code code = push_params(vm, L, route, params);
+    enum error_code code = push_params(L, route, params);
     if (code) return code;
     lua_setfield(L, -2, "params");
-    code = push_query(vm, L, request->query);
+    code = push_query(L, request->query);
     if (code) return code;
     lua_setfield(L, -2, "query");
     push_headers(L, request);

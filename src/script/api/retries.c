@@ -10,7 +10,8 @@
  * The arguments may differ between attempts, because the handler makes a salt or reads the clock. The cluster accepts
  * that if the handler's inputs were equal: the request with its headers, and the replies to the handler's queries and
  * to its commands outside the key. If these differ too, the command may be meant for another user or another record,
- * and is refused.
+ * and is refused. That includes a handler that queries what its own command changes and also makes a salt: from the
+ * outside, its retry looks like one whose query has found another record.
  */
 #include "script/api/internal.h"
 

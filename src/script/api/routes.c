@@ -1,6 +1,6 @@
 /*
  * Matches a request by trying all routes in order, the most literal first. Apps have about a dozen routes, which costs
- * less than creating the handler's first table. See control_internal.h.
+ * less than creating the handler's first table. internal.h has the rules.
  */
 #include "script/api/internal.h"
 
@@ -48,7 +48,7 @@ static int compare_routes(const void *a, const void *b)
 
 /* ---- matching ---- */
 
-/* "/%6bv" is "/kv": RFC 3986, section 6.2.2.2. */
+/* Compares the decoded segment, because "/%6bv" is "/kv" (RFC 3986, section 6.2.2.2). */
 static bool literal_matches(struct slice literal, struct slice piece)
 {
     if (slice_equal(literal, piece)) return true;
@@ -130,7 +130,7 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
     return get;
 }
 
-/* ---- outlines: vm->access, whether it hears events, then the patterns in their order ---- */
+/* ---- outlines: their bytes are vm->access, a boolean for on_event, and the patterns in their order ---- */
 
 struct outline {
     struct buffer access;
@@ -189,7 +189,7 @@ bool outline_serves(const struct outline *outline, const struct http_request *re
     return outline && routes_match(&outline->routes, request->method, request->path, literals, params, path_known);
 }
 
-/* The pairs of names and roles. The empty name stands for all names (api.generic). */
+/* Returns a reader of the pairs of names and roles. The empty name stands for all names (api.generic). */
 static struct mp_reader access_pairs(const struct outline *outline)
 {
     struct slice roles = {0};
@@ -209,9 +209,9 @@ static bool next_pair(struct mp_reader *pairs, struct slice *name, enum role *ro
 enum role outline_access(const struct outline *outline, struct slice name)
 {
     struct slice key;
-    enum role needed = ROLE_UNSET, its;
-    for (struct mp_reader pairs = access_pairs(outline); next_pair(&pairs, &key, &its);) {
-        if ((key.size == 0 || slice_equal(key, name)) && its > needed) needed = its;
+    enum role needed = ROLE_UNSET, listed;
+    for (struct mp_reader pairs = access_pairs(outline); next_pair(&pairs, &key, &listed);) {
+        if ((key.size == 0 || slice_equal(key, name)) && listed > needed) needed = listed;
     }
     return needed;
 }
@@ -219,9 +219,9 @@ enum role outline_access(const struct outline *outline, struct slice name)
 enum role outline_access_max(const struct outline *outline)
 {
     struct slice name;
-    enum role highest = ROLE_UNSET, its;
-    for (struct mp_reader pairs = access_pairs(outline); next_pair(&pairs, &name, &its);) {
-        if (its > highest) highest = its;
+    enum role highest = ROLE_UNSET, listed;
+    for (struct mp_reader pairs = access_pairs(outline); next_pair(&pairs, &name, &listed);) {
+        if (listed > highest) highest = listed;
     }
     return highest;
 }
@@ -229,11 +229,11 @@ enum role outline_access_max(const struct outline *outline)
 uint32_t outline_denied(const struct outline *outline, enum role role, struct buffer *out)
 {
     struct slice name;
-    enum role its;
+    enum role listed;
     uint32_t count = 0;
     if (out != NULL) mp_write_map(out, outline_denied(outline, role, NULL));
-    for (struct mp_reader pairs = access_pairs(outline); next_pair(&pairs, &name, &its);) {
-        if (its <= role) continue;
+    for (struct mp_reader pairs = access_pairs(outline); next_pair(&pairs, &name, &listed);) {
+        if (listed <= role) continue;
         count++;
         if (out == NULL) continue;
         mp_write_string(out, name);

@@ -1,4 +1,4 @@
-/* What api.tasks and moonclave.http need of the ports. Both are written in Lua (lua/moonclave/api). */
+/* What api.tasks, sleep and moonclave.http need of the ports. The rest of them is Lua (lua/moonclave/api). */
 #include "script/api/internal.h"
 
 #include "base/memory.h"
@@ -6,6 +6,7 @@
 #include "script/values.h"
 
 #include <lauxlib.h>
+#include <math.h>
 
 static struct slice encode_argument(lua_State *L)
 {
@@ -40,20 +41,29 @@ void tasks_open(lua_State *L)
     lua_call(L, 2, 1);
 }
 
+int tasks_sleep(lua_State *L)
+{
+    struct api *api = vm_of(L)->api;
+    lua_Number ms = luaL_checknumber(L, 1);
+    luaL_argcheck(L, ms >= 0 && ms < 1e15, 1, "milliseconds, from 0");
+    if (!exchange_can_wait(L) || !api->ports.sleep)
+        return luaL_error(L, "sleep waits: it can only be called in a handler or a task");
+    api->ports.sleep(api->ports.context, exchange_wait(api, false), (uint64_t)ceil(ms));
+    return vm_wait(L);
+}
+
 /* fetch(options) -> the reply; or nil, text */
 static int fetch(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
     struct error error;
-    if (!api->running || !lua_isyieldable(L) || !api->ports.fetch) {
+    if (!exchange_can_wait(L) || !api->ports.fetch) {
         luaL_where(L, 2);
         lua_pushfstring(L, "%shttp.request waits: it can only be called in a handler or a task", lua_tostring(L, -1));
         return lua_error(L);
     }
     struct slice options = encode_argument(L);
-    api->running->relays = false;
-    uint64_t request_id = exchange_wait(&api->exchanges, api->running);
-    if (api->ports.fetch(api->ports.context, request_id, options, &error) == ERROR_OK) return vm_wait(L);
+    if (api->ports.fetch(api->ports.context, exchange_wait(api, false), options, &error) == ERROR_OK) return vm_wait(L);
     api->running->request_id = 0;
     lua_pushnil(L);
     lua_pushstring(L, error.text);

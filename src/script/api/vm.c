@@ -25,7 +25,7 @@
 
 #define HOOK_STEPS 10000
 
-static const char wait_mark; /* its address is what vm_wait yields */
+static const char wait_value; /* vm_wait yields its address. */
 
 /* ---- budgets ---- */
 
@@ -51,13 +51,12 @@ void vm_fault(lua_State *L, const char *what)
     vm->heap.limited = false;
     lua_checkstack(L, LUA_MINSTACK);
     luaL_traceback(L, L, what, 0);
-    const char *line = luaL_gsub(L, luaL_gsub(L, lua_tostring(L, -1), "\n\t", " | "), "\n", " | ");
-    vm->api->ports.fault(vm->api->ports.context, line);
+    vm->api->ports.fault(vm->api->ports.context, api_one_line(L));
     abort();
 }
 
 /* The first call only notes the time: most handlers end before it, and never read a clock. */
-static void look_at_clock(lua_State *L, lua_Debug *where)
+static void check_budget(lua_State *L, lua_Debug *where)
 {
     (void)where;
     struct vm *vm = vm_of(L);
@@ -67,7 +66,7 @@ static void look_at_clock(lua_State *L, lua_Debug *where)
     if (vm->started_ns == 0) vm->started_ns = now_ns;
     if (!vm->exhausted && now_ns - vm->started_ns <= vm->budget_ns) return;
     vm->exhausted = true;
-    lua_sethook(L, look_at_clock, LUA_MASKCOUNT, 1);
+    lua_sethook(L, check_budget, LUA_MASKCOUNT, 1);
     if (lua_isyieldable(L))
         lua_yield(L, 0);
     else
@@ -79,7 +78,7 @@ void api_interrupt(struct api *api, const char *what)
     struct vm *vm = api->entered;
     if (vm == NULL) return;
     vm->fault = what;
-    lua_sethook(api->running != NULL ? api->running->thread.L : vm->L, look_at_clock, LUA_MASKCOUNT, 1);
+    lua_sethook(api->running != NULL ? api->running->thread.L : vm->L, check_budget, LUA_MASKCOUNT, 1);
 }
 
 /* ---- threads ---- */
@@ -122,18 +121,18 @@ void vm_close_thread(struct vm *vm, struct thread thread, bool interrupted)
 
 bool vm_is_wait(lua_State *L, int index)
 {
-    return lua_touserdata(L, index) == (const void *)&wait_mark;
+    return lua_touserdata(L, index) == (const void *)&wait_value;
 }
 
 int vm_wait(lua_State *L)
 {
-    lua_pushlightuserdata(L, (void *)(uintptr_t)&wait_mark);
+    lua_pushlightuserdata(L, (void *)(uintptr_t)&wait_value);
     return lua_yield(L, 1);
 }
 
 /* ---- errors as text ---- */
 
-/* Also a message handler: scripts may raise any value. */
+/* Converts any value that a script may raise to text. It also serves as a message handler. */
 static int to_text(lua_State *L)
 {
     if (lua_istable(L, 1) && !luaL_getmetafield(L, 1, "__tostring")) return cluster_error_text(L);
@@ -161,13 +160,17 @@ static int add_route(lua_State *L)
     return 0;
 }
 
-/* In protected mode, with the config and the names. */
+static void push_or_nil(lua_State *L, struct slice bytes)
+{
+    struct mp_reader reader = mp_reader_of(bytes);
+    if (bytes.size == 0 || !value_push(L, &reader)) lua_pushnil(L);
+}
+
+/* Runs in protected mode. Its arguments point to the bytes of the config and of the names. */
 static int load_app(lua_State *L)
 {
     struct vm *vm = vm_of(L);
     struct slice text = {0};
-    struct mp_reader config = mp_reader_of(*(const struct slice *)lua_touserdata(L, 1));
-    struct mp_reader names = mp_reader_of(*(const struct slice *)lua_touserdata(L, 2));
     library_push(L, "moonclave/api/load.lua");
     lua_pushcfunction(L, distance);
     lua_pushcfunction(L, add_route);
@@ -175,14 +178,14 @@ static int load_app(lua_State *L)
     lua_call(L, 3, 1);
     bundle_file(buffer_slice(&vm->bundle), "api.lua", &text);
     library_load(L, "api.lua", text);
-    if (mp_at_end(&names) || !value_push(L, &names)) lua_pushnil(L);
+    push_or_nil(L, *(const struct slice *)lua_touserdata(L, 2));
     lua_call(L, 2, 4);
     value_encode(L, -1, &vm->access);
     lua_pop(L, 1);
     routes_sort(&vm->routes);
     vm->on_event = luaL_ref(L, LUA_REGISTRYINDEX);
     vm->stop = luaL_ref(L, LUA_REGISTRYINDEX);
-    if (!value_push(L, &config)) lua_pushnil(L);
+    push_or_nil(L, *(const struct slice *)lua_touserdata(L, 1));
     lua_call(L, 1, 0);
     return 0;
 }
@@ -198,14 +201,14 @@ static int is_wait(lua_State *L)
 /* api_interrupt does not know the script's own coroutines, so they always have the hook. */
 static int watch(lua_State *L)
 {
-    lua_sethook(lua_tothread(L, 1), look_at_clock, LUA_MASKCOUNT, HOOK_STEPS);
+    lua_sethook(lua_tothread(L, 1), check_budget, LUA_MASKCOUNT, HOOK_STEPS);
     return 1;
 }
 
 /* print writes to the node's log. */
 static int print(lua_State *L)
 {
-    api_log_values(L, LOG_LEVEL_INFO);
+    api_log(L, LOG_LEVEL_INFO, value_join(L, NULL));
     return 0;
 }
 
@@ -227,9 +230,8 @@ static void open_libraries(lua_State *L)
 {
     static const struct ranges_host no_budget;
     luaL_openlibs(L);
-    lua_pushcfunction(L, print);
-    lua_setglobal(L, "print");
-    lua_register(L, "sleep", cluster_sleep);
+    lua_register(L, "print", print);
+    lua_register(L, "sleep", tasks_sleep);
     lua_createtable(L, 0, 1);
     value_push_object_function(L);
     lua_setfield(L, -2, "object");
@@ -255,11 +257,11 @@ static void open_libraries(lua_State *L)
     library_open(L);
 
     library_search_with(L, search_bundle);
-    modules_open(L, -1);
+    modules_open(L);
     lua_settop(L, 0);
 }
 
-/* ---- an app's life ---- */
+/* ---- creating, calling and freeing ---- */
 
 struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, struct slice names, struct error *error)
 {
@@ -270,7 +272,7 @@ struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, str
     vm->L = lua_newstate(heap_allocate, &vm->heap);
     *(struct vm **)lua_getextraspace(vm->L) = vm;
     open_libraries(vm->L);
-    lua_sethook(vm->L, look_at_clock, LUA_MASKCOUNT, HOOK_STEPS);
+    lua_sethook(vm->L, check_budget, LUA_MASKCOUNT, HOOK_STEPS);
 
     lua_State *L = vm->L;
     lua_pushcfunction(L, to_text);
@@ -289,42 +291,19 @@ struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, str
     return vm;
 }
 
-/* With to_text, the function and its arguments on the stack. */
-static void run_hook(struct vm *vm, int arguments, unsigned budget_ms, const char *name)
+void vm_call(struct vm *vm, const char *name, int function, struct slice argument, unsigned budget_ms)
 {
     lua_State *L = vm->L;
+    if (function == LUA_REFNIL) return;
+    lua_pushcfunction(L, to_text);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, function);
+    push_or_nil(L, argument);
     vm_enter(vm, budget_ms);
-    int status = lua_pcall(L, arguments, 0, -2 - arguments);
+    int status = lua_pcall(L, 1, 0, -3);
     vm_leave(vm);
     if (status != LUA_OK)
-        api_log(vm->api, LOG_LEVEL_ERROR, lua_pushfstring(L, "api.%s() failed: %s", name, lua_tostring(L, -1)));
+        api_log(L, LOG_LEVEL_ERROR, lua_pushfstring(L, "api.%s() failed: %s", name, lua_tostring(L, -1)));
     lua_settop(L, 0);
-}
-
-void vm_stop(struct vm *vm)
-{
-    if (vm->stop == LUA_REFNIL) return;
-    lua_pushcfunction(vm->L, to_text);
-    lua_rawgeti(vm->L, LUA_REGISTRYINDEX, vm->stop);
-    run_hook(vm, 0, API_LOAD_BUDGET_MS, "stop");
-}
-
-/* In protected mode, with the bytes. */
-static int give_event(lua_State *L)
-{
-    struct mp_reader reader = mp_reader_of(*(const struct slice *)lua_touserdata(L, 1));
-    lua_rawgeti(L, LUA_REGISTRYINDEX, vm_of(L)->on_event);
-    if (!value_push(L, &reader)) lua_pushnil(L);
-    lua_call(L, 1, 0);
-    return 0;
-}
-
-void vm_event(struct vm *vm, struct slice event)
-{
-    lua_pushcfunction(vm->L, to_text);
-    lua_pushcfunction(vm->L, give_event);
-    lua_pushlightuserdata(vm->L, &event);
-    run_hook(vm, 1, vm->api->ports.budget_ms, "on_event");
 }
 
 void vm_free(struct vm *vm)

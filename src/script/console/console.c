@@ -1,4 +1,4 @@
-/* See console.h: one evaluation, from text to bytes. */
+/* One evaluation in the console, from its text to the bytes of its result. See console.h. */
 #include "script/console/internal.h"
 
 #include "base/memory.h"
@@ -11,7 +11,7 @@
 #include <lualib.h>
 
 #define HOOK_STEPS     1000
-#define STUCK_NS       UINT64_C(20000000) /* the most that it may run where it cannot yield */
+#define STUCK_NS       UINT64_C(20000000) /* An evaluation may run so long where it cannot yield. */
 #define OUTPUT_MAX     (64 * 1024)
 #define NANOSECONDS_MS UINT64_C(1000000)
 #define CALLS_MAX      2000
@@ -26,7 +26,7 @@
  * Nested calls are limited here, because Lua's own limit starts again with each slice: the stack could grow until every
  * error moved megabytes of it, and a slice would not end.
  */
-static void look_at_clock(lua_State *L, lua_Debug *where)
+static void check_budget(lua_State *L, lua_Debug *where)
 {
     struct console *console = console_of(L);
     uint64_t in_slice = budget_cpu_ns() - console->slice_began_ns;
@@ -39,34 +39,27 @@ static void look_at_clock(lua_State *L, lua_Debug *where)
         console->paused = true;
         lua_yield(L, 0);
     } else {
-        lua_sethook(L, look_at_clock, LUA_MASKCOUNT, 1);
+        lua_sethook(L, check_budget, LUA_MASKCOUNT, 1);
         luaL_error(L, console->cancelled ? "cancelled" : "it ran for too long where it cannot be interrupted");
     }
 }
 
-/* ---- what is there ---- */
+/* ---- libraries ---- */
 
-static int print(lua_State *L)
+/* write(text) -> false if the output is full */
+static int write_output(lua_State *L)
 {
     struct console *console = console_of(L);
-    int count = lua_gettop(L);
-    for (int at = 1; at <= count; at++) {
-        size_t size;
-        const char *text = luaL_tolstring(L, at, &size);
-        if (console->output.size + size > OUTPUT_MAX) {
-            console->output_cut = true;
-            return 0;
-        }
-        if (at > 1) buffer_append(&console->output, "\t", 1);
-        buffer_append(&console->output, text, size);
-        lua_pop(L, 1);
-    }
-    buffer_append(&console->output, "\n", 1);
-    return 0;
+    struct slice text = value_text(L, 1);
+    bool fits = console->output.size + text.size <= OUTPUT_MAX;
+    if (fits) buffer_append_slice(&console->output, text);
+    console->output_cut = console->output_cut || !fits;
+    lua_pushboolean(L, fits);
+    return 1;
 }
 
-/* status() and members(); the upvalue is the name. */
-static int tell(lua_State *L)
+/* Implements status() and members(). The upvalue is the name. */
+static int get_report(lua_State *L)
 {
     struct console *console = console_of(L);
     struct buffer bytes = {0};
@@ -80,36 +73,27 @@ static int tell(lua_State *L)
     return 1;
 }
 
-/* load accepts only text: invented bytecode could crash the node. */
-static const char prelude[] = "dofile, loadfile, collectgarbage, warn = nil "
-                              "os = { time = os.time, clock = os.clock, date = os.date, difftime = os.difftime } "
-                              "local load = load "
-                              "function _G.load(text, name, _, ...) return load(text, name or '=load', 't', ...) end";
-
 static int open_libraries(lua_State *L)
 {
-    static const luaL_Reg own[] = {{"print", print}, {NULL, NULL}};
-    static const char *const told[] = {"status", "members"};
+    static const char *const reports[] = {"status", "members"};
     library_open_pure(L, true);
     luaL_requiref(L, LUA_COLIBNAME, luaopen_coroutine, 1);
     luaL_requiref(L, LUA_OSLIBNAME, luaopen_os, 1);
-    if (luaL_dostring(L, prelude) != LUA_OK) return lua_error(L);
-    lua_pushglobaltable(L);
-    for (size_t i = 0; i < sizeof told / sizeof *told; i++) {
-        lua_pushstring(L, told[i]);
-        lua_pushcclosure(L, tell, 1);
-        lua_setfield(L, -2, told[i]);
+    for (size_t i = 0; i < sizeof reports / sizeof *reports; i++) {
+        lua_pushstring(L, reports[i]);
+        lua_pushcclosure(L, get_report, 1);
+        lua_setglobal(L, reports[i]);
     }
-    luaL_setfuncs(L, own, 0);
     value_push_null(L);
     lua_setglobal(L, "null");
     value_name_null(L);
-    console_state_open(L);
-    lua_settop(L, 0);
+    library_push(L, "moonclave/console.lua");
+    lua_pushcfunction(L, write_output);
+    lua_call(L, 1 + console_state_open(L), 0);
     return 0;
 }
 
-/* ---- a console's life ---- */
+/* ---- creating and freeing ---- */
 
 struct console *console_new(const struct console_ports *ports)
 {
@@ -119,15 +103,15 @@ struct console *console_new(const struct console_ports *ports)
     console->L = lua_newstate(heap_allocate, &console->heap);
     *(struct console **)lua_getextraspace(console->L) = console;
     lua_pushcfunction(console->L, open_libraries);
-    lua_call(console->L, 0, 0); /* no limit yet: nothing raises */
-    lua_sethook(console->L, look_at_clock, LUA_MASKCOUNT, HOOK_STEPS);
+    lua_call(console->L, 0, 0); /* There is no limit yet, so nothing raises. */
+    lua_sethook(console->L, check_budget, LUA_MASKCOUNT, HOOK_STEPS);
     return console;
 }
 
 void console_free(struct console *console)
 {
     if (console == NULL) return;
-    console->cancelled = console->exhausted = true; /* ends __gc functions of scripts */
+    console->cancelled = console->exhausted = true; /* This ends the __gc functions of scripts. */
     lua_close(console->L);
     buffer_deinit(&console->output);
     memory_free(console);
@@ -154,14 +138,14 @@ struct result {
 
 static struct result *current; /* a value_foreign has no context; results are written one at a time */
 
-/* How many of the table's keys fit into the result. */
+/* Returns how many of the table's keys fit into the result. */
 static uint32_t admit(struct result *result, const struct state_table *table, int depth)
 {
     uint64_t count = state_count(table);
-    size_t room = depth >= DEPTH_MAX || result->out->size > BYTES_MAX ? 0 : ITEMS_MAX - result->items;
-    if (count > room) {
+    size_t capacity = depth >= DEPTH_MAX || result->out->size > BYTES_MAX ? 0 : ITEMS_MAX - result->items;
+    if (count > capacity) {
         result->cut = true;
-        count = room;
+        count = capacity;
     }
     result->items += count;
     return (uint32_t)count;
@@ -208,7 +192,7 @@ static bool write_foreign(lua_State *L, int at, struct buffer *out, int depth)
     return true;
 }
 
-/* In protected mode, with the value at 1. */
+/* Writes the value at index 1. Runs in protected mode. */
 static int write_one(lua_State *L)
 {
     struct value_rules rules = {.foreign = write_foreign, .bytes_max = BYTES_MAX};
@@ -226,7 +210,7 @@ static int write_as_text(lua_State *L)
         return 0;
     }
     if (!shows_itself && (lua_istable(L, 1) || console_is_handle(L, 1))) current->cut = true;
-    bool has_address = lua_isfunction(L, 1) || lua_isthread(L, 1); /* which is of no use to people */
+    bool has_address = lua_isfunction(L, 1) || lua_isthread(L, 1); /* An address is of no use to people. */
     if (has_address)
         lua_pushstring(L, luaL_typename(L, 1));
     else
@@ -279,12 +263,10 @@ static void write_result(struct console *console, lua_State *from, int first, st
 /* Compiles an expression, or else statements. Pushes the function or the error. */
 static int compile(lua_State *L, struct slice source)
 {
-    size_t size;
     lua_pushliteral(L, "return ");
     value_push_text(L, source);
     lua_concat(L, 2);
-    const char *expression = lua_tolstring(L, -1, &size);
-    if (luaL_loadbufferx(L, expression, size, "=input", "t") == LUA_OK) {
+    if (luaL_loadbufferx(L, lua_tostring(L, -1), lua_rawlen(L, -1), "=input", "t") == LUA_OK) {
         lua_remove(L, -2);
         return LUA_OK;
     }
@@ -292,7 +274,7 @@ static int compile(lua_State *L, struct slice source)
     return luaL_loadbufferx(L, (const char *)source.data, source.size, "=input", "t");
 }
 
-static void give_up(struct console *console)
+static void end_evaluation(struct console *console)
 {
     if (console->thread == NULL) return;
     luaL_unref(console->L, LUA_REGISTRYINDEX, console->reference);
@@ -303,14 +285,14 @@ static void give_up(struct console *console)
 enum error_code console_begin(struct console *console, struct slice source, struct error *error)
 {
     lua_State *L = console->L;
-    give_up(console);
+    end_evaluation(console);
     if (compile(L, source) != LUA_OK) {
         enum error_code code = error_set(error, ERROR_SCRIPT, "%s", lua_tostring(L, -1));
         lua_settop(L, 0);
         return code;
     }
     console->thread = lua_newthread(L);
-    lua_sethook(console->thread, look_at_clock, LUA_MASKCOUNT, HOOK_STEPS);
+    lua_sethook(console->thread, check_budget, LUA_MASKCOUNT, HOOK_STEPS);
     lua_insert(L, -2);
     lua_xmove(L, console->thread, 1);
     console->reference = luaL_ref(L, LUA_REGISTRYINDEX);
@@ -365,7 +347,7 @@ bool console_step(struct console *console, unsigned slice_us, struct buffer *out
     if (status == LUA_YIELD && console->paused && !console->exhausted && !console->cancelled) return true;
     console->slice_began_ns = budget_cpu_ns();
     *code = finish(console, status, count, out, error);
-    give_up(console);
+    end_evaluation(console);
     lua_gc(console->L, LUA_GCSTEP, 100);
     return false;
 }

@@ -26,19 +26,20 @@ struct state;
 struct console_ports {
     void *context;
     const struct state *(*state)(void *context);                             /* null: there is no state yet */
-    void (*get_report)(void *context, const char *what, struct buffer *out); /* "status", "members": a value */
+    void (*get_report)(void *context, const char *what, struct buffer *out); /* Appends "status" or "members". */
 };
 
-struct console *console_new(const struct console_ports *ports); /* copies */
-void console_free(struct console *console);                     /* null is allowed; ends what runs */
+struct console *console_new(const struct console_ports *ports); /* Copies the ports. */
+void console_free(struct console *console);                     /* Ends any evaluation. Null is allowed. */
 
-/* Compiles an expression or statements for console_step to run; ends what ran before. SCRIPT with line and reason: it
- * does not compile. */
+/* Ends the previous evaluation, and compiles an expression or statements for console_step to run. Fails with SCRIPT,
+ * the line and the reason. */
 enum error_code console_begin(struct console *console, struct slice source, struct error *error);
-/* Runs for about slice_us. true: there is more to run. false: it has ended. OK: `out` gets {"count": how many values,
- * "cut": is something left out, "output": the text it printed, "values": [...]}. SCRIPT with line and reason. */
+/* Runs for about slice_us, and returns true if there is more to run. Otherwise *code is SCRIPT, with the line and the
+ * reason; or it is OK, and `out` gets {"count": how many values, "cut": is something left out, "output": the printed
+ * text, "values": [...]}. */
 bool console_step(struct console *console, unsigned slice_us, struct buffer *out, enum error_code *code,
                   struct error *error);
-void console_cancel(struct console *console); /* the next step ends it */
+void console_cancel(struct console *console); /* Makes the next step end the evaluation. */
 
 #endif

@@ -1,4 +1,4 @@
-/* Shared by console.c (an evaluation, from text to bytes) and console_state.c (`state`: read-only handles). */
+/* What console.c and state.c share. */
 #ifndef MOONCLAVE_SCRIPT_CONSOLE_INTERNAL_H
 #define MOONCLAVE_SCRIPT_CONSOLE_INTERNAL_H
 
@@ -15,7 +15,7 @@ struct console {
     int reference;     /* to the thread, in the registry */
     bool paused;       /* it yielded because its slice was over */
     bool cancelled, exhausted;
-    uint64_t slice; /* its number: tables that handles have found do not move within a slice */
+    uint64_t slice; /* The number of the slice. Tables of the state do not move within a slice. */
     uint64_t slice_began_ns, slice_ns, spent_ns;
     struct heap heap;     /* limited while scripts run */
     struct buffer output; /* printed */
@@ -27,10 +27,11 @@ static inline struct console *console_of(lua_State *L)
     return *(struct console **)lua_getextraspace(L);
 }
 
-/* ---- console_state.c ---- */
-/* Sets the global state, the functions of ranges.h, and versions of next and type that know handles. */
-void console_state_open(lua_State *L);
+/* ---- state.c ---- */
+/* Sets the global `state` and the functions of ranges.h. Pushes what lua/moonclave/console.lua needs to complete the
+ * handles, and returns the number of these values. */
+int console_state_open(lua_State *L);
 bool console_is_handle(lua_State *L, int at);
-const struct state_table *console_table(lua_State *L, int at); /* of a handle; raises if it no longer exists */
+const struct state_table *console_table(lua_State *L, int at); /* Raises if a handle's table no longer exists. */
 
 #endif

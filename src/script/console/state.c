@@ -26,7 +26,7 @@ bool console_is_handle(lua_State *L, int at)
 
 /* ---- names ---- */
 
-/* "state.items.a" */
+/* Pushes and returns the name of a handle, such as "state.items.a". */
 static const char *push_name(lua_State *L, int at)
 {
     at = lua_absindex(L, at);
@@ -104,20 +104,9 @@ static int handle_index(lua_State *L)
     return 1;
 }
 
-static int handle_assign(lua_State *L)
-{
-    return luaL_error(L, "%s cannot be written here: only commands of the app change the state", push_name(L, 1));
-}
-
 static int handle_length(lua_State *L)
 {
     lua_pushinteger(L, state_length(console_table(L, 1)));
-    return 1;
-}
-
-static int handle_text(lua_State *L)
-{
-    lua_pushfstring(L, "%s (%I keys)", push_name(L, 1), (LUAI_UACINT)state_count(console_table(L, 1)));
     return 1;
 }
 
@@ -133,10 +122,10 @@ static int handle_equal(lua_State *L)
 static int push_next(lua_State *L, int handle, int last, struct state_range range)
 {
     const struct state_table *table = console_table(L, handle);
-    struct state_key key, behind;
+    struct state_key key, previous;
     struct state_value value;
-    bool has_last = !lua_isnil(L, last) && tree_to_key(L, last, &behind);
-    if (!tree_next(table, range, has_last ? &behind : NULL, &key, &value)) {
+    bool has_last = !lua_isnil(L, last) && tree_to_key(L, last, &previous);
+    if (!tree_next(table, range, has_last ? &previous : NULL, &key, &value)) {
         lua_pushnil(L);
         return 1;
     }
@@ -147,35 +136,19 @@ static int push_next(lua_State *L, int handle, int last, struct state_range rang
 
 static int handle_next(lua_State *L)
 {
-    struct state_range range = {0};
     lua_settop(L, 2);
-    return push_next(L, 1, 2, range);
+    return push_next(L, 1, 2, (struct state_range){0});
 }
 
-static int handle_pairs(lua_State *L)
+static int is_handle(lua_State *L)
 {
-    console_table(L, 1);
-    lua_pushcfunction(L, handle_next);
-    lua_pushvalue(L, 1);
-    lua_pushnil(L);
-    return 3;
-}
-
-/* Lua's next and type, for handles too. */
-static int next_key(lua_State *L)
-{
-    if (console_is_handle(L, 1)) return handle_next(L);
-    luaL_checktype(L, 1, LUA_TTABLE);
-    lua_settop(L, 2);
-    if (lua_next(L, 1)) return 2;
-    lua_pushnil(L);
+    lua_pushboolean(L, console_is_handle(L, 1));
     return 1;
 }
 
-static int type_of(lua_State *L)
+static int name_of(lua_State *L)
 {
-    luaL_checkany(L, 1);
-    lua_pushstring(L, console_is_handle(L, 1) ? "table" : luaL_typename(L, 1));
+    push_name(L, 1);
     return 1;
 }
 
@@ -213,30 +186,21 @@ static const struct state_table *ranked_table(lua_State *L, int at)
     return lua_type(L, at) == LUA_TUSERDATA ? console_table(L, at) : NULL;
 }
 
-void console_state_open(lua_State *L)
+int console_state_open(lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"__index", handle_index},
-        {"__newindex", handle_assign},
-        {"__len", handle_length},
-        {"__eq", handle_equal},
-        {"__tostring", handle_text},
-        {"__pairs", handle_pairs},
-        {NULL, NULL},
-    };
-    static const luaL_Reg functions[] = {{"next", next_key}, {"type", type_of}, {NULL, NULL}};
+        {"__index", handle_index}, {"__len", handle_length}, {"__eq", handle_equal}, {NULL, NULL}};
     static const struct ranges_host ranges = {.table = ranked_table, .range = scan};
     luaL_newmetatable(L, HANDLE);
     luaL_setfuncs(L, methods, 0);
-    lua_pushliteral(L, "state");
-    lua_setfield(L, -2, "__metatable");
-    lua_pop(L, 1);
     lua_pushglobaltable(L);
-    luaL_setfuncs(L, functions, 0);
     ranges_functions(L, &ranges);
-    struct handle *root = lua_newuserdatauv(L, sizeof *root, 2);
-    *root = (struct handle){0};
+    *(struct handle *)lua_newuserdatauv(L, sizeof(struct handle), 2) = (struct handle){0};
     luaL_setmetatable(L, HANDLE);
     lua_setfield(L, -2, "state");
     lua_pop(L, 1);
+    lua_pushcfunction(L, is_handle);
+    lua_pushcfunction(L, name_of);
+    lua_pushcfunction(L, handle_next);
+    return 4;
 }

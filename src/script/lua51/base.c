@@ -93,7 +93,7 @@ static int base_type(lua_State *L)
     return 1;
 }
 
-/* Without addresses. */
+/* Never shows an address, which would differ between nodes. */
 static int base_tostring(lua_State *L)
 {
     const char *name = type_name(L);
@@ -171,7 +171,7 @@ static int base_rawequal(lua_State *L)
     return 1;
 }
 
-/* Looks behind a view. */
+/* Reads through a view. */
 static int base_rawget(lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TTABLE);
@@ -206,9 +206,9 @@ static int base_pairs(lua_State *L)
 static int ipairs_step(lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TTABLE);
-    int64_t place = lua51_check_whole(L, 2) + 1;
-    lua51_push_whole(L, place);
-    return lua_rawgeti(L, 1, place) == LUA_TNIL ? 0 : 2;
+    int64_t index = lua51_check_whole(L, 2) + 1;
+    lua51_push_whole(L, index);
+    return lua_rawgeti(L, 1, index) == LUA_TNIL ? 0 : 2;
 }
 
 static int base_ipairs(lua_State *L)
@@ -226,15 +226,15 @@ static lua_Integer check_length(lua_State *L)
     return sandbox_border(L, 1);
 }
 
-/* A place in a list is an int in Lua 5.1. */
-static lua_Integer optional_place(lua_State *L, int at, lua_Integer otherwise)
+/* An index into a list is an int in Lua 5.1. */
+static lua_Integer optional_index(lua_State *L, int at, lua_Integer otherwise)
 {
     return (int32_t)lua51_optional_whole(L, at, otherwise);
 }
 
 static int base_unpack(lua_State *L)
 {
-    lua_Integer last = optional_place(L, 3, check_length(L)), first = optional_place(L, 2, 1);
+    lua_Integer last = optional_index(L, 3, check_length(L)), first = optional_index(L, 2, 1);
     if (first > last) return 0;
     int64_t count = last - first + 1;
     if (count + lua_gettop(L) > LUA51_VALUES_MAX || !lua_checkstack(L, (int)count))
@@ -277,9 +277,9 @@ void lua51_base(lua_State *L)
 static int table_concat(lua_State *L)
 {
     struct slice separator = optional_text(L, 2, "");
-    lua_Integer last = optional_place(L, 4, check_length(L));
+    lua_Integer last = optional_index(L, 4, check_length(L));
     buffer_clear(&fsm_of(L)->scratch);
-    for (lua_Integer i = optional_place(L, 3, 1); i <= last; i++, lua_pop(L, 1)) {
+    for (lua_Integer i = optional_index(L, 3, 1); i <= last; i++, lua_pop(L, 1)) {
         lua_rawgeti(L, 1, i);
         if (!lua_isstring(L, -1))
             return luaL_error(L, "invalid value (%s) at index %d in table for 'concat'", luaL_typename(L, -1), (int)i);
@@ -290,7 +290,7 @@ static int table_concat(lua_State *L)
     return lua51_push_written(L);
 }
 
-/* Calls the function at 2 with the two values on top. true: it has returned something, which is on top. */
+/* Calls the function at 2 with the two values on top. Returns true if it has returned something, which is on top. */
 static bool visit(lua_State *L)
 {
     budget_charge(L, 4);
@@ -330,51 +330,51 @@ static int table_getn(lua_State *L)
     return lua51_push_whole(L, check_length(L));
 }
 
-/* Puts the value on top, which it pops. */
-static void put_at(lua_State *L, lua_Integer place)
+/* Pops a value, and puts it into the table at 1. */
+static void put_at(lua_State *L, lua_Integer index)
 {
-    lua51_push_whole(L, place);
+    lua51_push_whole(L, index);
     lua_insert(L, -2);
     lua51_put(L, 1);
 }
 
 static int table_insert(lua_State *L)
 {
-    lua_Integer end = check_length(L) + 1, place = end;
+    lua_Integer end = check_length(L) + 1, index = end;
     if (lua_gettop(L) != 2 && lua_gettop(L) != 3) return luaL_error(L, "wrong number of arguments to 'insert'");
-    if (lua_gettop(L) == 3) place = (int32_t)lua51_check_whole(L, 2);
-    for (; end > place; end--) {
+    if (lua_gettop(L) == 3) index = (int32_t)lua51_check_whole(L, 2);
+    for (; end > index; end--) {
         lua_rawgeti(L, 1, end - 1);
         put_at(L, end);
     }
-    put_at(L, place);
+    put_at(L, index);
     return 0;
 }
 
 static int table_maxn(lua_State *L)
 {
-    double most = 0;
+    double highest = 0;
     uint64_t count = 0;
     luaL_checktype(L, 1, LUA_TTABLE);
     for (lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1), count++) {
-        if (lua_type(L, -2) == LUA_TNUMBER && lua_tonumber(L, -2) > most) most = lua_tonumber(L, -2);
+        if (lua_type(L, -2) == LUA_TNUMBER && lua_tonumber(L, -2) > highest) highest = lua_tonumber(L, -2);
     }
     budget_charge(L, 4 * count);
-    lua_pushnumber(L, most);
+    lua_pushnumber(L, highest);
     return 1;
 }
 
 static int table_remove(lua_State *L)
 {
     sandbox_count_empty_slot(L, 1);
-    lua_Integer length = check_length(L), place = optional_place(L, 2, length);
-    if (place < 1 || place > length) return 0;
-    budget_charge(L, (uint64_t)(length - place));
-    if (place < length) lua51_will_change(L, 1);
-    lua_rawgeti(L, 1, place);
-    for (; place <= length; place++) {
-        lua_rawgeti(L, 1, place + 1);
-        lua_rawseti(L, 1, place);
+    lua_Integer length = check_length(L), index = optional_index(L, 2, length);
+    if (index < 1 || index > length) return 0;
+    budget_charge(L, (uint64_t)(length - index));
+    if (index < length) lua51_will_change(L, 1);
+    lua_rawgeti(L, 1, index);
+    for (; index <= length; index++) {
+        lua_rawgeti(L, 1, index + 1);
+        lua_rawseti(L, 1, index);
     }
     return 1;
 }

@@ -6,7 +6,7 @@
 
 #define CALL_STEPS 40
 
-/* Pushes a list of the values from `first` to `last` as strings; false: one is neither a string nor a number. */
+/* Pushes a list of the values from `first` to `last` as strings. Returns false if one is not a string or a number. */
 static bool push_strings(lua_State *L, int first, int last)
 {
     int count = last < first ? 0 : last - first + 1;
@@ -44,7 +44,8 @@ static int push_field(lua_State *L, int at, int field)
     return lua_rawget(L, at);
 }
 
-/* Pushes the `run` of the row for the name at 1, if the row takes so many words. May push more before it. */
+/* Pushes the `run` of the row for the command's name at 1, if the row takes so many words. May push other values first.
+ */
 static bool push_command(lua_State *L, int run, int words)
 {
     push_field(L, run, CHECKED);
@@ -73,7 +74,7 @@ static bool import_texts(lua_State *L, int at)
     return true;
 }
 
-/* Leaves on top what a script gets in RESP2 for the reply on top, at `at`; false: it is not one of the usual ones. */
+/* Converts the reply at `at`, on top, to what a script gets in RESP2. Returns false if it is not a usual reply. */
 static bool import_usual(lua_State *L, int at)
 {
     int type = lua_type(L, at);
@@ -115,14 +116,14 @@ int lua51_call_command(lua_State *L)
     budget_rethrow(L, status);
     int reply = lua_gettop(L);
     push_field(L, run, RESP);
-    bool old = lua_tointeger(L, -1) == 2;
+    bool is_resp2 = lua_tointeger(L, -1) == 2;
     lua_pop(L, 1);
-    if (status == LUA_OK && old && import_usual(L, reply)) return 1;
+    if (status == LUA_OK && is_resp2 && import_usual(L, reply)) return 1;
     lua_pushvalue(L, lua_upvalueindex(FINISH));
     lua_pushvalue(L, run);
     lua_pushboolean(L, status == LUA_OK);
     lua_pushvalue(L, reply);
-    return lua51_cross(L, 3);
+    return lua51_call_app(L, 3);
 }
 
 /* lua51.caller(rows, other, finish) */

@@ -47,17 +47,17 @@ static void encode_number(lua_State *L, int at)
     lua51_write(L, text, numbers_text_51(text, lua_tonumber(L, at), 14));
 }
 
-/* The highest key of a table that has only positive integers as keys; 0: it is an object. */
+/* Returns the highest key of a table that has only positive integers as keys, and 0 for an object. */
 static lua_Integer array_length(lua_State *L, int at)
 {
-    lua_Integer highest = 0, count = 0, places = 0;
+    lua_Integer highest = 0, count = 0, indexes = 0;
     for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1), count++) {
         lua_Integer key = lua_isinteger(L, -2) ? lua_tointeger(L, -2) : 0;
-        places += key > 0;
+        indexes += key > 0;
         if (key > highest) highest = key;
     }
     budget_charge(L, 4 + 2 * (uint64_t)count);
-    if (places < count) return 0;
+    if (indexes < count) return 0;
     if (highest > 2 * count && highest > 10) refuse(L, at, "excessively sparse array");
     return highest;
 }
@@ -131,7 +131,7 @@ static int json_encode(lua_State *L)
 struct parser {
     lua_State *L;
     const char *text, *at;
-    const char *found, *place; /* the last token: its name in errors, and where it begins */
+    const char *found, *start; /* the last token: its name in errors, and where it begins */
     int depth;
 };
 
@@ -146,11 +146,11 @@ static int token(struct parser *p, int kind, const char *found)
 
 static int invalid(struct parser *p, const char *why)
 {
-    p->place = p->at;
+    p->start = p->at;
     return token(p, INVALID, why);
 }
 
-/* The number of the \uXXXX at `at`; -1: there is none. */
+/* Returns the number in the \uXXXX at `at`, or -1 if there is none. */
 static long read_unit(const char *at)
 {
     char digits[5] = "";
@@ -201,7 +201,7 @@ static int read_string(struct parser *p)
     return token(p, STRING, "T_STRING");
 }
 
-/* Anything that C takes for a number, such as 0x10, +1 and inf. */
+/* Reads anything that C takes for a number, such as 0x10, +1 and inf. */
 static int read_number(struct parser *p)
 {
     char *end;
@@ -214,23 +214,23 @@ static int read_number(struct parser *p)
 
 static bool skip(struct parser *p, const char *word)
 {
-    bool there = strncmp(p->at, word, strlen(word)) == 0;
-    if (there) p->at += strlen(word);
-    return there;
+    bool matches = strncmp(p->at, word, strlen(word)) == 0;
+    if (matches) p->at += strlen(word);
+    return matches;
 }
 
 static int read_token(struct parser *p)
 {
-    static const char marks[] = "{}[]:,";
+    static const char symbols[] = "{}[]:,";
     static const char *const names[] = {"T_OBJ_BEGIN", "T_OBJ_END", "T_ARR_BEGIN", "T_ARR_END",
                                         "T_COLON",     "T_COMMA",   "T_END"};
     budget_charge(p->L, 4);
-    p->place = p->at += strspn(p->at, " \t\n\r");
+    p->start = p->at += strspn(p->at, " \t\n\r");
     char first = *p->at;
-    const char *mark = strchr(marks, first);
-    if (mark) {
+    const char *symbol = strchr(symbols, first);
+    if (symbol) {
         p->at += first != END;
-        return token(p, first, names[mark - marks]);
+        return token(p, first, names[symbol - symbols]);
     }
     if (first == '"') return read_string(p);
     if (isdigit((uint8_t)first) || first == '-' || first == '+') return read_number(p);
@@ -246,10 +246,10 @@ static int read_token(struct parser *p)
     return is_number ? read_number(p) : invalid(p, "invalid token");
 }
 
-static void expect(const struct parser *p, bool there, const char *what)
+static void expect(const struct parser *p, bool matches, const char *what)
 {
-    int place = (int)(p->place - p->text + 1);
-    if (!there) luaL_error(p->L, "Expected %s but found %s at character %d", what, p->found, place);
+    int start = (int)(p->start - p->text + 1);
+    if (!matches) luaL_error(p->L, "Expected %s but found %s at character %d", what, p->found, start);
 }
 
 static void decode(struct parser *p, int kind);

@@ -1,5 +1,5 @@
 /*
- * The module moonclave.lua51 (lua51.h), and the border between the app and a script.
+ * The module moonclave.lua51 (lua51.h), and the boundary between the app and a script.
  *
  * What the app gives to a script is copied: integers become floats, tables become the script's own, and the functions
  * among its globals are wrapped, so that they run under the app's rules. What a script gives to the app is not copied.
@@ -14,7 +14,7 @@
 
 #define MESSAGE_BYTES_MAX 512 /* a longer error is not one of Lua's own */
 
-/* ---- the border ---- */
+/* ---- the boundary ---- */
 
 void lua51_switch(lua_State *L, bool script)
 {
@@ -28,7 +28,7 @@ void lua51_switch(lua_State *L, bool script)
     lua_pop(L, 2);
 }
 
-int lua51_cross(lua_State *L, int arguments)
+int lua51_call_app(lua_State *L, int arguments)
 {
     lua51_switch(L, false);
     int status = lua_pcall(L, arguments, 1, 0);
@@ -45,7 +45,7 @@ static int call_app(lua_State *L)
     lua_pushvalue(L, lua_upvalueindex(1));
     lua51_get(L, SLOT_RUN);
     lua_rotate(L, 1, 2);
-    return lua51_cross(L, lua_gettop(L) - 1);
+    return lua51_call_app(L, lua_gettop(L) - 1);
 }
 
 /* Pops the app's key and value, and puts copies into the table at `at`. */
@@ -71,12 +71,6 @@ static void import_table(lua_State *L, int from, int depth, bool read_only)
     }
     lua_settop(L, from + 1);
     if (listed == count) return;
-    if (count == 1) { /* as in { ok = "OK" }: there is nothing to sort */
-        lua_pushnil(L);
-        lua_next(L, from);
-        import_field(L, from + 1, depth, read_only);
-        return;
-    }
     sandbox_push_keys(L, from);
     for (lua_Integer i = 1; i <= count; i++) {
         lua_rawgeti(L, from + 2, i);
@@ -96,7 +90,7 @@ void lua51_import(lua_State *L, int depth, bool read_only)
     int at = lua_gettop(L), type = lua_type(L, at);
     if (type == LUA_TSTRING || type == LUA_TBOOLEAN || type == LUA_TNIL) return;
     if (depth > VALUE_DEPTH_MAX) luaL_error(L, "a value for a script is nested too deep");
-    /* It may be the script's own function, which would then get the run. */
+    /* A function may be the script's own, which must not get the run as an argument. */
     if (type == LUA_TFUNCTION && !read_only) luaL_error(L, "only lua51.globals can give a function to a script");
     luaL_checkstack(L, 12, NULL);
     if (type == LUA_TNUMBER) lua_pushnumber(L, lua51_one_nan(lua_tonumber(L, at)));
@@ -112,7 +106,7 @@ void lua51_import(lua_State *L, int depth, bool read_only)
 
 /* ---- errors ---- */
 
-/* "bad 'for' limit (number expected, got nil)" was "'for' limit must be a number". */
+/* Turns "bad 'for' limit (number expected, got nil)" into "'for' limit must be a number". */
 static void reword_loop(lua_State *L, const char *text)
 {
     const char *bad = strstr(text, "bad 'for' "), *end = bad ? strstr(bad, " (number expected") : NULL;
@@ -124,7 +118,7 @@ static void reword_loop(lua_State *L, const char *text)
     lua_replace(L, -2);
 }
 
-/* "attempt to index a nil value (local 'a')" was "attempt to index local 'a' (a nil value)". */
+/* Turns "attempt to index a nil value (local 'a')" into "attempt to index local 'a' (a nil value)". */
 void lua51_reword(lua_State *L)
 {
     if (lua_type(L, -1) != LUA_TSTRING || lua_rawlen(L, -1) > MESSAGE_BYTES_MAX) return;
@@ -151,7 +145,7 @@ void lua51_reword(lua_State *L)
 }
 
 /* The message handler of a call. Its upvalues become the source and the line of the innermost function in Lua. */
-static int note_place(lua_State *L)
+static int note_location(lua_State *L)
 {
     lua_Debug frame;
     for (int level = 1; lua_getstack(L, level, &frame); level++) {
@@ -210,7 +204,7 @@ static void show_globals(lua_State *L)
     lua_pop(L, 2);
 }
 
-/* Pushes the run's variables. With the metatable of its globals they are a view of these. */
+/* Pushes a table of the run's variables. It gets the metatable of the run's globals, and so shows them too. */
 static void push_globals(lua_State *L, int run)
 {
     int at = lua_gettop(L) + 1;
@@ -272,7 +266,7 @@ static int module_call(lua_State *L)
     if (lua51_get(L, SLOT_RUN) == LUA_TTABLE) return luaL_error(L, "a script cannot run within another");
     lua_pushnil(L);
     lua_pushnil(L);
-    lua_pushcclosure(L, note_place, 2);
+    lua_pushcclosure(L, note_location, 2);
     int handler = lua_gettop(L);
     if (lua_isfunction(L, 2)) {
         lua_pushvalue(L, 2);

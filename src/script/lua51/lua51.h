@@ -1,19 +1,10 @@
 /*
  * moonclave.lua51: runs a client's text as Lua 5.1, with the libraries of Redis' scripts, in the VM of the app.
- *
- *   lua51.c          the module: calls, globals, and the border between the app and a script
- *   lua51_caller.c   the usual path of redis.call
- *   lua51_source.c   rewrites the text for Lua 5.4; the cache of compiled scripts
- *   lua51_tables.c   the private metatables, read-only views, and `next`
- *   lua51_base.c     the base functions and `table`
- *   lua51_strings.c  `string`, `struct` and SHA-1
- *   lua51_numbers.c  numbers from and to text, arithmetic, `math` and `bit`
- *   lua51_json.c     `cjson`
- *   lua51_msgpack.c  `cmsgpack`
+ * README.md lists the files, and says what they know of Lua's insides.
  *
  * A script holds only floats, strings, booleans, null, functions, read-only views, and tables that were made during its
- * call. So its code needs none of the guards of frozen.c. While it runs, `lua51` is set in the budget, and strings and
- * numbers have other metatables.
+ * call. So its code needs no write guards. While it runs, `lua51` is set in the budget, and strings and numbers have
+ * other metatables.
  */
 #ifndef MOONCLAVE_SCRIPT_LUA51_LUA51_H
 #define MOONCLAVE_SCRIPT_LUA51_LUA51_H
@@ -29,10 +20,10 @@
 
 /* Values in the registry, where frozen.c does not look. Only the cache carries anything to the next call. */
 enum lua51_slot {
-    SLOT_RUN,         /* the first argument of the running lua51.call; false: none runs */
-    SLOT_ENVIRONMENT, /* a view, which shows the globals of the running call */
-    SLOT_LIBRARIES,   /* what lua51.globals adds */
-    SLOT_BLANK,       /* the metatable of a script's table that has nothing to remember */
+    SLOT_RUN,              /* the first argument of the running lua51.call; false: none runs */
+    SLOT_ENVIRONMENT,      /* a view, which shows the globals of the running call */
+    SLOT_LIBRARIES,        /* what lua51.globals adds */
+    SLOT_SHARED_METATABLE, /* the metatable of a script's table that has nothing to remember */
     SLOT_CACHE,
     SLOT_SEED,        /* of math.random; false: the script has set none */
     SLOT_STRINGS_APP, /* the metatables of all strings and all numbers, outside of a script and within */
@@ -53,50 +44,54 @@ static inline void lua51_set(lua_State *L, enum lua51_slot slot)
 }
 
 /* ---- lua51.c ---- */
-void lua51_provide(lua_State *L, const char *name); /* adds it to the modules of the app that loads, once */
-void lua51_reword(lua_State *L);                    /* gives the error on top the words of Lua 5.1 */
-void lua51_switch(lua_State *L, bool script);       /* to a script's rules, or the app's; cannot fail */
-int lua51_cross(lua_State *L, int arguments);       /* calls the app for a script; returns as a C function does */
-void lua51_import(lua_State *L, int depth, bool read_only); /* replaces the app's value on top by one for a script */
+void lua51_provide(lua_State *L, const char *name); /* Adds the module to those of the app that is loading, once. */
+void lua51_reword(lua_State *L);                    /* Gives the error on top the wording of Lua 5.1. */
+void lua51_switch(lua_State *L, bool script);       /* Switches to a script's rules or to the app's. Cannot fail. */
+int lua51_call_app(lua_State *L, int arguments);    /* Calls the app for a script. Returns as a C function does. */
+void lua51_import(lua_State *L, int depth, bool read_only); /* Replaces the app's value on top by a script's copy. */
 
-/* ---- lua51_caller.c ---- */
+/* ---- caller.c ---- */
 int lua51_caller(lua_State *L);
-int lua51_call_command(lua_State *L); /* the function that it makes, which crosses the border by itself */
+int lua51_call_command(lua_State *L); /* lua51.caller returns closures of it. It switches the rules by itself. */
 int lua51_strings(lua_State *L);
 
-/* ---- lua51_source.c ---- */
+/* ---- source.c ---- */
 void lua51_cache_open(lua_State *L);
-/* Pushes the script as a function; false: pushes its syntax error. `shared`: an earlier call may have had the same
- * function, which the caller must not show to anybody. The steps do not depend on the cache. */
+/* Pushes the script as a function; or pushes its syntax error, and returns false. With `shared`, an earlier call may
+ * have had the same function, so the caller must not show it to anybody. The steps do not depend on the cache. */
 bool lua51_load(lua_State *L, struct slice text, const char *name, bool shared);
 
-/* ---- lua51_tables.c: `at` is an absolute index ---- */
+/* ---- tables.c: `at` is an absolute index ---- */
 void lua51_tables_open(lua_State *L);
-int lua51_event(lua_State *L);             /* what compiled code calls: enum bytecode_event */
+int lua51_event(lua_State *L);             /* Compiled code calls it with an enum bytecode_event and a value. */
 bool lua51_is_table(lua_State *L, int at); /* Is it a table that a script can change? */
 void lua51_new_table(lua_State *L, int elements, int fields);
-void lua51_put(lua_State *L, int at);         /* as lua_rawset, for a script's table; raises for a view */
-void lua51_will_change(lua_State *L, int at); /* before lua_rawseti; raises for a view */
-/* Pushes a list of the table's keys, in the order of `pairs`; returns their number. Some may have been deleted. */
+void lua51_put(lua_State *L, int at);         /* Is lua_rawset for a script's table. Raises for a view. */
+void lua51_will_change(lua_State *L, int at); /* Call it before lua_rawseti. Raises for a view. */
+/* Pushes a list of the table's keys in the order of `pairs`, and returns their number. Some may have been deleted. */
 lua_Integer lua51_push_keys(lua_State *L, int at);
-void lua51_view(lua_State *L);               /* replaces the table on top by a read-only view of it */
-bool lua51_push_shown(lua_State *L, int at); /* the table behind a view; false: it is not a view */
+void lua51_view(lua_State *L);               /* Replaces the table on top by a read-only view of it. */
+bool lua51_push_shown(lua_State *L, int at); /* Pushes the table behind a view. Returns false for any other value. */
 int lua51_next(lua_State *L);
 int lua51_getmetatable(lua_State *L);
 int lua51_setmetatable(lua_State *L);
-bool lua51_push_handler(lua_State *L, int at, const char *event); /* of the script's metatable; false: none */
+/* Pushes a field of the metatable that the script has set. Returns false, and pushes nothing, if there is none. */
+bool lua51_push_handler(lua_State *L, int at, const char *event);
 
-/* ---- lua51_numbers.c ---- */
-bool lua51_to_number(lua_State *L, int at, double *number); /* also of a string */
+/* ---- numbers.c ---- */
+bool lua51_to_number(lua_State *L, int at, double *number); /* Also converts a string. */
 double lua51_check_number(lua_State *L, int at);
-int64_t lua51_whole(double number); /* without its fraction; the least integer if it does not fit, as on x86-64 */
+int64_t lua51_whole(double number); /* Drops the fraction. Returns INT64_MIN if the rest does not fit, as on x86-64. */
 int64_t lua51_check_whole(lua_State *L, int at);
 int64_t lua51_optional_whole(lua_State *L, int at, int64_t otherwise);
-double lua51_one_nan(double number);                 /* every NaN as the one that x86-64 computes */
+double lua51_one_nan(double number);                 /* Replaces every NaN by the one that x86-64 computes. */
+uint64_t lua51_to_bits(double number, size_t size);  /* Returns the bits of a float of 4 or 8 bytes. */
+double lua51_from_bits(uint64_t bits, size_t size);  /* Returns the float of 4 or 8 bytes that has these bits. */
+int64_t lua51_signed(uint64_t bits, size_t size);    /* Extends the sign of an integer of `size` bytes. */
 struct slice lua51_check_text(lua_State *L, int at); /* Returns a string argument. A number becomes its text. */
 /* Replaces the number on top by a value that `..` of Lua 5.4 prints as Lua 5.1 prints the number. */
 void lua51_prepare_operand(lua_State *L);
-void lua51_arithmetic(lua_State *L); /* adds the operators' events to the metatable on top */
+void lua51_arithmetic(lua_State *L); /* Adds the events of the operators to the metatable on top. */
 
 static inline int lua51_push_whole(lua_State *L, int64_t whole)
 {

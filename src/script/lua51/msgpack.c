@@ -4,14 +4,11 @@
  */
 #include "script/lua51/lua51.h"
 
-#include <math.h>
-#include <string.h>
-
 #define NESTING_MAX 16 /* a table below so many others is packed as nil */
 
 /* ---- pack ---- */
 
-/* The tag, then the lowest `size` bytes of the number. */
+/* Writes the tag, and then the lowest `size` bytes of the number. */
 static void write_head(lua_State *L, unsigned tag, uint64_t number, unsigned size)
 {
     uint8_t bytes[9];
@@ -39,16 +36,12 @@ static void pack_integer(lua_State *L, int64_t integer)
 
 static void pack_number(lua_State *L, double number)
 {
-    uint64_t bits;
-    uint32_t single;
-    memcpy(&bits, &number, sizeof bits);
-    memcpy(&single, &(float){(float)number}, sizeof single);
     if ((double)lua51_whole(number) == number)
         pack_integer(L, lua51_whole(number));
     else if ((float)number == number)
-        write_head(L, 0xca, single, 4);
+        write_head(L, 0xca, lua51_to_bits(number, 4), 4);
     else
-        write_head(L, 0xcb, bits, 8);
+        write_head(L, 0xcb, lua51_to_bits(number, 8), 8);
 }
 
 static void pack_string(lua_State *L, struct slice text)
@@ -93,7 +86,7 @@ static void pack(lua_State *L, int depth)
     if (type == LUA_TSTRING)
         pack_string(L, value_text(L, at));
     else if (type == LUA_TNUMBER)
-        pack_number(L, lua51_one_nan(lua_tonumber(L, at)));
+        pack_number(L, lua_tonumber(L, at));
     else if (type == LUA_TTABLE && depth < NESTING_MAX)
         pack_table(L, at, depth);
     else
@@ -128,30 +121,21 @@ static uint64_t take_number(lua_State *L, struct slice *rest, unsigned size)
     return number;
 }
 
-static double take_float(lua_State *L, struct slice *rest, unsigned size)
-{
-    uint64_t bits = take_number(L, rest, size);
-    double number;
-    float single;
-    memcpy(&number, &bits, sizeof number);
-    memcpy(&single, &(uint32_t){(uint32_t)bits}, sizeof single);
-    return lua51_one_nan(size == 4 ? single : number);
-}
-
 static void unpack(lua_State *L, struct slice *rest, int depth);
 
 static void unpack_table(lua_State *L, struct slice *rest, uint64_t count, bool is_map, int depth)
 {
-    int room = count > 64 ? 0 : (int)count;
-    lua51_new_table(L, is_map ? 0 : room, is_map ? room : 0);
+    int capacity = count > 64 ? 0 : (int)count;
+    lua51_new_table(L, is_map ? 0 : capacity, is_map ? capacity : 0);
     int table = lua_gettop(L);
     for (uint64_t i = 1; i <= count; i++) {
         unpack(L, rest, depth + 1);
-        if (is_map) unpack(L, rest, depth + 1);
-        if (is_map)
+        if (is_map) {
+            unpack(L, rest, depth + 1);
             lua51_put(L, table);
-        else
+        } else {
             lua_rawseti(L, table, (lua_Integer)i);
+        }
     }
 }
 
@@ -175,17 +159,16 @@ static void unpack(lua_State *L, struct slice *rest, int depth)
     } else if (tag == 0xc2 || tag == 0xc3) {
         lua_pushboolean(L, tag == 0xc3);
     } else if (tag == 0xca || tag == 0xcb) {
-        lua_pushnumber(L, take_float(L, rest, size));
+        lua_pushnumber(L, lua51_from_bits(take_number(L, rest, size), size));
     } else if (tag >= 0xcc && tag <= 0xd3) {
         uint64_t bits = take_number(L, rest, size);
-        if (tag >= 0xd0 && size < 8 && bits >> (8 * size - 1)) bits |= UINT64_MAX << 8 * size;
-        lua51_push_whole(L, (int64_t)bits);
+        lua51_push_whole(L, tag >= 0xd0 ? lua51_signed(bits, size) : (int64_t)bits);
     } else {
         luaL_error(L, "Bad data format in input.");
     }
 }
 
-/* Pushes the offset after them, or -1 at the end, and up to `limit` values. Returns the number of values. */
+/* Pushes the offset after the values, or -1 at the end, and then up to `limit` values. Returns their number. */
 static int unpack_some(lua_State *L, int64_t limit, int64_t offset)
 {
     struct slice text = lua51_check_text(L, 1), rest = text;

@@ -18,6 +18,29 @@ double lua51_one_nan(double number)
     return isnan(number) ? copysign(NAN, -1) : number;
 }
 
+uint64_t lua51_to_bits(double number, size_t size)
+{
+    uint64_t bits;
+    uint32_t single = 0xffc00000; /* the NaN of x86-64 */
+    memcpy(&bits, &(double){lua51_one_nan(number)}, sizeof bits);
+    if (!isnan(number)) memcpy(&single, &(float){(float)number}, sizeof single);
+    return size == 4 ? single : bits;
+}
+
+double lua51_from_bits(uint64_t bits, size_t size)
+{
+    double number;
+    float single;
+    memcpy(&number, &bits, sizeof number);
+    memcpy(&single, &(uint32_t){(uint32_t)bits}, sizeof single);
+    return lua51_one_nan(size == 4 ? single : number);
+}
+
+int64_t lua51_signed(uint64_t bits, size_t size)
+{
+    return (int64_t)(size > 0 && size < 8 && bits >> (8 * size - 1) ? bits | UINT64_MAX << 8 * size : bits);
+}
+
 bool lua51_to_number(lua_State *L, int at, double *number)
 {
     int type = lua_type(L, at);
@@ -86,6 +109,21 @@ static int push(lua_State *L, double number)
     return 1;
 }
 
+/* Adds a closure of `function` for each name to the table on top. variant() tells it which of the names it has. */
+static void add_variants(lua_State *L, lua_CFunction function, const char *const *names)
+{
+    for (int i = 0; names[i] != NULL; i++) {
+        lua_pushinteger(L, i);
+        lua_pushcclosure(L, function, 1);
+        lua_setfield(L, -2, names[i]);
+    }
+}
+
+static int variant(lua_State *L)
+{
+    return (int)lua_tointeger(L, lua_upvalueindex(1));
+}
+
 /* ---- arithmetic on strings and tables, and every `%` ---- */
 
 static int operate(lua_State *L, int operation, const char *event)
@@ -149,29 +187,20 @@ void lua51_arithmetic(lua_State *L)
 
 /* ---- math ---- */
 
-static int math_abs(lua_State *L)
+enum { ABS, CEIL, DEG, FLOOR, RAD, SQRT };
+static const char *const unary_names[] = {"abs", "ceil", "deg", "floor", "rad", "sqrt", NULL};
+
+static int math_unary(lua_State *L)
 {
-    return push(L, fabs(lua51_check_number(L, 1)));
-}
-static int math_ceil(lua_State *L)
-{
-    return push(L, ceil(lua51_check_number(L, 1)));
-}
-static int math_floor(lua_State *L)
-{
-    return push(L, floor(lua51_check_number(L, 1)));
-}
-static int math_sqrt(lua_State *L)
-{
-    return push(L, sqrt(lua51_check_number(L, 1)));
-}
-static int math_deg(lua_State *L)
-{
-    return push(L, lua51_check_number(L, 1) / (M_PI / 180));
-}
-static int math_rad(lua_State *L)
-{
-    return push(L, lua51_check_number(L, 1) * (M_PI / 180));
+    double x = lua51_check_number(L, 1);
+    switch (variant(L)) {
+    case ABS: return push(L, fabs(x));
+    case CEIL: return push(L, ceil(x));
+    case DEG: return push(L, x / (M_PI / 180));
+    case FLOOR: return push(L, floor(x));
+    case RAD: return push(L, x * (M_PI / 180));
+    default: return push(L, sqrt(x));
+    }
 }
 
 static int math_fmod(lua_State *L)
@@ -208,27 +237,20 @@ static int math_modf(lua_State *L)
     return 1 + push(L, fraction);
 }
 
-static int extreme(lua_State *L, bool highest)
+/* math.min is variant 0, and math.max variant 1. */
+static int math_extreme(lua_State *L)
 {
     double best = lua51_check_number(L, 1);
     budget_charge(L, (uint64_t)lua_gettop(L));
     for (int i = 2; i <= lua_gettop(L); i++) {
         double x = lua51_check_number(L, i);
-        if (highest ? x > best : x < best) best = x;
+        if (variant(L) ? x > best : x < best) best = x;
     }
     return push(L, best);
 }
 
-static int math_max(lua_State *L)
-{
-    return extreme(L, true);
-}
-static int math_min(lua_State *L)
-{
-    return extreme(L, false);
-}
-
-/* After math.randomseed, the sequence of POSIX's lrand48, as in Redis. Before, the entry's random numbers. */
+/* After math.randomseed, draws the sequence of POSIX's lrand48, as Redis does. Until then, draws the entry's random
+ * numbers. */
 static uint64_t draw(lua_State *L)
 {
     if (state_reading) state_read_anything();
@@ -260,14 +282,14 @@ static int math_randomseed(lua_State *L)
 void lua51_math(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"abs", math_abs},   {"ceil", math_ceil},   {"deg", math_deg},       {"floor", math_floor},
-        {"fmod", math_fmod}, {"frexp", math_frexp}, {"ldexp", math_ldexp},   {"max", math_max},
-        {"min", math_min},   {"mod", math_fmod},    {"modf", math_modf},     {"pow", math_pow},
-        {"rad", math_rad},   {"sqrt", math_sqrt},   {"random", math_random}, {"randomseed", math_randomseed},
+        {"fmod", math_fmod}, {"frexp", math_frexp}, {"ldexp", math_ldexp},   {"mod", math_fmod},
+        {"modf", math_modf}, {"pow", math_pow},     {"random", math_random}, {"randomseed", math_randomseed},
         {NULL, NULL},
     };
     numbers_functions_51(L);
     luaL_setfuncs(L, functions, 0);
+    add_variants(L, math_unary, unary_names);
+    add_variants(L, math_extreme, (const char *const[]){"min", "max", NULL});
     push(L, HUGE_VAL);
     lua_setfield(L, -2, "huge");
     push(L, M_PI);
@@ -279,77 +301,42 @@ void lua51_math(lua_State *L)
 /* The sum has the number's integer, rounded to even, in its lowest bits. */
 static uint32_t check_bits(lua_State *L, int at)
 {
-    uint64_t bits;
-    memcpy(&bits, &(double){lua51_one_nan(lua51_check_number(L, at) + 0x1.8p52)}, sizeof bits);
-    return (uint32_t)bits;
+    return (uint32_t)lua51_to_bits(lua51_check_number(L, at) + 0x1.8p52, 8);
 }
 
-static int push_bits(lua_State *L, uint32_t bits)
-{
-    return push(L, (int32_t)bits);
-}
+enum { TOBIT, BNOT, BSWAP, BAND, BOR, BXOR, LSHIFT, RSHIFT, ARSHIFT, ROL, ROR };
+static const char *const bit_names[] = {"tobit",  "bnot",   "bswap",   "band", "bor", "bxor",
+                                        "lshift", "rshift", "arshift", "rol",  "ror", NULL};
 
-static int combine(lua_State *L, int operation)
+static uint32_t combine(lua_State *L, int operation, uint32_t bits)
 {
-    uint32_t bits = check_bits(L, 1);
     budget_charge(L, (uint64_t)lua_gettop(L));
     for (int i = lua_gettop(L); i > 1; i--) {
         uint32_t other = check_bits(L, i);
-        bits = operation == '&' ? bits & other : operation == '|' ? bits | other : bits ^ other;
+        bits = operation == BAND ? bits & other : operation == BOR ? bits | other : bits ^ other;
     }
-    return push_bits(L, bits);
+    return bits;
 }
 
-/* Shifts the number to the right, with `above` before it. `turn`: by 32 minus the count. */
-static int shift(lua_State *L, uint32_t above, uint32_t below, bool turn)
+static uint32_t compute_bits(lua_State *L, int operation, uint32_t bits)
 {
-    uint32_t count = check_bits(L, 2) & 31;
-    return push_bits(L, (uint32_t)(((uint64_t)above << 32 | below) >> (turn ? 32 - count : count)));
+    uint32_t count = operation >= LSHIFT ? check_bits(L, 2) % 32 : 0;
+    switch (operation) {
+    case TOBIT: return bits;
+    case BNOT: return ~bits;
+    case BSWAP: return __builtin_bswap32(bits);
+    case LSHIFT: return bits << count;
+    case RSHIFT: return bits >> count;
+    case ARSHIFT: return bits >> 31 ? ~(~bits >> count) : bits >> count;
+    case ROL: return bits << count | bits >> (32 - count) % 32;
+    case ROR: return bits >> count | bits << (32 - count) % 32;
+    default: return combine(L, operation, bits);
+    }
 }
 
-static int bit_tobit(lua_State *L)
+static int bit_operation(lua_State *L)
 {
-    return push_bits(L, check_bits(L, 1));
-}
-static int bit_bnot(lua_State *L)
-{
-    return push_bits(L, ~check_bits(L, 1));
-}
-static int bit_bswap(lua_State *L)
-{
-    return push_bits(L, __builtin_bswap32(check_bits(L, 1)));
-}
-static int bit_band(lua_State *L)
-{
-    return combine(L, '&');
-}
-static int bit_bor(lua_State *L)
-{
-    return combine(L, '|');
-}
-static int bit_bxor(lua_State *L)
-{
-    return combine(L, '^');
-}
-static int bit_lshift(lua_State *L)
-{
-    return shift(L, check_bits(L, 1), 0, true);
-}
-static int bit_rshift(lua_State *L)
-{
-    return shift(L, 0, check_bits(L, 1), false);
-}
-static int bit_arshift(lua_State *L)
-{
-    return shift(L, -(check_bits(L, 1) >> 31), check_bits(L, 1), false);
-}
-static int bit_rol(lua_State *L)
-{
-    return shift(L, check_bits(L, 1), check_bits(L, 1), true);
-}
-static int bit_ror(lua_State *L)
-{
-    return shift(L, check_bits(L, 1), check_bits(L, 1), false);
+    return push(L, (int32_t)compute_bits(L, variant(L), check_bits(L, 1)));
 }
 
 static int bit_tohex(lua_State *L)
@@ -364,20 +351,7 @@ static int bit_tohex(lua_State *L)
 
 void lua51_bit(lua_State *L)
 {
-    static const luaL_Reg functions[] = {
-        {"arshift", bit_arshift},
-        {"band", bit_band},
-        {"bnot", bit_bnot},
-        {"bor", bit_bor},
-        {"bswap", bit_bswap},
-        {"bxor", bit_bxor},
-        {"lshift", bit_lshift},
-        {"rol", bit_rol},
-        {"rshift", bit_rshift},
-        {"ror", bit_ror},
-        {"tobit", bit_tobit},
-        {"tohex", bit_tohex},
-        {NULL, NULL},
-    };
-    luaL_setfuncs(L, functions, 0);
+    add_variants(L, bit_operation, bit_names);
+    lua_pushcfunction(L, bit_tohex);
+    lua_setfield(L, -2, "tohex");
 }

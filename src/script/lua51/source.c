@@ -47,7 +47,7 @@ static size_t skip_word(const struct rewrite *r, size_t size)
     return size;
 }
 
-/* false: no [[ or [=[ begins here. */
+/* Returns false if no [[ or [=[ begins here. */
 static bool copy_long_bracket(struct rewrite *r)
 {
     size_t level = 0, size, left = (size_t)(r->end - r->at);
@@ -144,11 +144,11 @@ struct compiled {
     struct buffer name, text;
     struct buffer dump; /* or the syntax error */
     uint64_t steps;
-    uint64_t command; /* that got the function from the weak table last, as the budget counts them */
+    uint64_t command; /* The last command that got the function from the weak table. */
     bool valid;
 };
 
-/* A userdata. Its user value is the weak table of functions, by their place in `all`. */
+/* A userdata. Its user value is the weak table of functions, by their slot in `all`. */
 struct cache {
     struct compiled all[CACHED_MAX];
     size_t count, bytes;
@@ -183,7 +183,7 @@ void lua51_cache_open(lua_State *L)
     lua51_set(L, SLOT_CACHE);
 }
 
-/* Without steps, the compiler folds only the powers that are free. */
+/* The compiler's budget has no steps, so it folds only the powers that are free. */
 static void compile(struct compiled *into, struct slice text, const char *name)
 {
     struct heap heap = {0};
@@ -241,7 +241,7 @@ bool lua51_load(lua_State *L, struct slice text, const char *name, bool shared)
     lua51_get(L, SLOT_CACHE);
     const struct budget *budget = budget_of(L);
     struct compiled *compiled = find_or_compile(L, text, name);
-    lua_Integer place = compiled - ((struct cache *)lua_touserdata(L, at))->all + 1;
+    lua_Integer slot = compiled - ((struct cache *)lua_touserdata(L, at))->all + 1;
     shared =
         shared && compiled->command != budget->commands && compiled->dump.size * DUMP_GROWTH_MAX <= budget->block_max;
     if (shared) compiled->command = budget->commands;
@@ -250,10 +250,10 @@ bool lua51_load(lua_State *L, struct slice text, const char *name, bool shared)
         value_push_text(L, buffer_slice(&compiled->dump));
     } else if (!shared) {
         push_function(L, compiled);
-    } else if (lua_rawgeti(L, at + 1, place) == LUA_TNIL) {
+    } else if (lua_rawgeti(L, at + 1, slot) == LUA_TNIL) {
         push_function(L, compiled);
         lua_pushvalue(L, -1);
-        lua_rawseti(L, at + 1, place);
+        lua_rawseti(L, at + 1, slot);
     }
     lua_replace(L, at);
     lua_settop(L, at);

@@ -4,13 +4,12 @@
 #include "secure/sha1.h"
 
 #include <ctype.h>
-#include <math.h>
 #include <stdio.h>
 #include <string.h>
 
 #define ITEM_BYTES_MAX 512 /* %99.99f of the largest double has 409 */
 
-/* As a cast does on x86-64. */
+/* Converts an argument as a cast to an unsigned integer does on x86-64. */
 static uint64_t check_unsigned(lua_State *L, int at)
 {
     double number = lua51_check_number(L, at);
@@ -19,8 +18,8 @@ static uint64_t check_unsigned(lua_State *L, int at)
 
 /* ---- the sandbox's functions ---- */
 
-/* Upvalues: the function; a letter for each of its arguments, where i is an integer and + repeats an i; and whether the
- * function is `byte`. */
+/* Calls a function of Lua 5.4 with integers, and turns its results into floats. The upvalues are the function; a
+ * letter for each argument, where i is an integer and + repeats an i; and whether the function is `byte`. */
 static int adapted(lua_State *L)
 {
     const char *kinds = lua_tostring(L, lua_upvalueindex(2));
@@ -208,13 +207,9 @@ static bool read_option(struct layout *layout, size_t offset)
 static void write_number(const struct layout *layout, int at)
 {
     lua_State *L = layout->L;
-    double number = lua51_one_nan(lua51_check_number(L, at));
-    uint64_t bits = check_unsigned(L, at);
-    uint32_t single = 0xffc00000;
+    bool is_float = layout->option == 'd' || layout->option == 'f';
+    uint64_t bits = is_float ? lua51_to_bits(lua51_check_number(L, at), layout->size) : check_unsigned(L, at);
     uint8_t bytes[32] = {0};
-    if (!isnan(number)) memcpy(&single, &(float){(float)number}, sizeof single);
-    if (layout->option == 'd') memcpy(&bits, &number, sizeof bits);
-    if (layout->option == 'f') bits = single;
     for (size_t i = 0; i < layout->size; i++, bits >>= 8)
         bytes[layout->big_endian ? layout->size - 1 - i : i] = (uint8_t)bits;
     lua51_write(L, bytes, layout->size);
@@ -244,15 +239,9 @@ static double read_number(const struct layout *layout, const uint8_t *bytes)
 {
     uint64_t bits = 0;
     size_t size = layout->size;
-    double number;
-    float single;
     for (size_t i = 0; i < size; i++) bits = bits << 8 | bytes[layout->big_endian ? i : size - 1 - i];
-    memcpy(&number, &bits, sizeof number);
-    memcpy(&single, &(uint32_t){(uint32_t)bits}, sizeof single);
-    if (layout->option == 'd' || layout->option == 'f') return lua51_one_nan(layout->option == 'd' ? number : single);
-    if (isupper(layout->option)) return (double)bits;
-    if (size > 0 && size < 8 && bits >> (8 * size - 1)) bits |= UINT64_MAX << 8 * size;
-    return (double)(int64_t)bits;
+    if (layout->option == 'd' || layout->option == 'f') return lua51_from_bits(bits, size);
+    return isupper(layout->option) ? (double)bits : (double)lua51_signed(bits, size);
 }
 
 /* c0 takes its size from the value before it. */

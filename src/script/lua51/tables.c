@@ -1,7 +1,7 @@
 /*
  * The tables of a script in Lua 5.1. Nothing here depends on how Lua 5.4 lays a table out, which differs between nodes.
  *
- * Every table has a private metatable: first the blank one that all share, later one of its own. Its __newindex sees
+ * Every table has a private metatable: at first one that all tables share, then its own. Its __newindex sees
  * each new key. Keys are visited in sorted order. Tables, functions and null cannot be sorted, so the private metatable
  * lists such keys, and they are visited last, in the order in which they were first set.
  *
@@ -15,12 +15,12 @@
 /* Fields of a private metatable. From 1 on it lists the keys that cannot be sorted, and it maps each of them to
  * true. */
 enum {
-    OWN = 0,        /* true; nil in the blank one */
-    METATABLE = -1, /* the script's */
-    FOLLOWERS = -2, /* for next: each key's follower; the private metatable stands for the beginning and the end */
-    CURRENT = -3,   /* true: no key was added since */
-    VIEW = -4,      /* true: the table is empty, and shows __index */
-    ZERO = -5,      /* the key 0 as the script has set it: Lua 5.1 keeps the sign of -0, and Lua 5.4 does not */
+    OWN = 0,         /* true; nil in the shared one */
+    METATABLE = -1,  /* the script's */
+    SUCCESSORS = -2, /* for next: each key's successor; the private metatable stands for the beginning and the end */
+    CURRENT = -3,    /* true: no key was added since */
+    VIEW = -4,       /* true: the table is empty, and shows __index */
+    ZERO = -5,       /* the key 0 as the script has set it: Lua 5.1 keeps the sign of -0, and Lua 5.4 does not */
 };
 
 static int assign(lua_State *L);
@@ -39,7 +39,7 @@ static void push_private(lua_State *L, lua_CFunction newindex)
 void lua51_tables_open(lua_State *L)
 {
     push_private(L, assign);
-    lua51_set(L, SLOT_BLANK);
+    lua51_set(L, SLOT_SHARED_METATABLE);
 }
 
 /* Pushes a field of the private metatable; nil if the value has none. */
@@ -88,7 +88,7 @@ bool lua51_is_table(lua_State *L, int at)
 void lua51_new_table(lua_State *L, int elements, int fields)
 {
     lua_createtable(L, elements, fields);
-    lua51_get(L, SLOT_BLANK);
+    lua51_get(L, SLOT_SHARED_METATABLE);
     lua_setmetatable(L, -2);
 }
 
@@ -257,7 +257,7 @@ static int on_concat(lua_State *L)
     return luaL_error(L, "attempt to concatenate a %s value", luaL_typename(L, lua_isstring(L, 1) ? 2 : 1));
 }
 
-/* A comparison needs the same handler on both sides. Leaves its result on top; false: there is none. */
+/* A comparison needs the same handler on both sides. Leaves its result on top, or returns false if there is none. */
 static bool compare(lua_State *L, const char *event)
 {
     bool same = lua51_push_handler(L, 1, event) && lua51_push_handler(L, 2, event) && lua_rawequal(L, 3, 4);
@@ -366,26 +366,26 @@ lua_Integer lua51_push_keys(lua_State *L, int at)
     return count;
 }
 
-/* Pushes new followers for the table at 1, whose own metatable is at 3. */
-static void push_followers(lua_State *L)
+/* Pushes new successors for the table at 1, whose own metatable is at 3. */
+static void push_successors(lua_State *L)
 {
     lua_settop(L, 3);
     lua_Integer count = lua51_push_keys(L, 1);
     lua_newtable(L);
     for (lua_Integer i = 0; i <= count; i++) {
-        for (lua_Integer place = i; place <= i + 1; place++) {
-            if (lua_rawgeti(L, 4, place) == LUA_TNIL) lua_copy(L, 3, -1);
+        for (lua_Integer index = i; index <= i + 1; index++) {
+            if (lua_rawgeti(L, 4, index) == LUA_TNIL) lua_copy(L, 3, -1);
         }
         lua_rawset(L, 5);
     }
     lua_replace(L, 4);
     lua_pushvalue(L, 4);
-    lua_rawseti(L, 3, FOLLOWERS);
+    lua_rawseti(L, 3, SUCCESSORS);
     lua_pushboolean(L, true);
     lua_rawseti(L, 3, CURRENT);
 }
 
-static bool push_follower(lua_State *L)
+static bool push_successor(lua_State *L)
 {
     lua_pushvalue(L, 2);
     return lua_istable(L, 4) && lua_rawget(L, 4) != LUA_TNIL;
@@ -400,10 +400,10 @@ int lua51_next(lua_State *L)
     push_own(L, 1);
     bool outdated = lua_isnil(L, 2) && !has_field(L, 1, CURRENT);
     if (lua_isnil(L, 2)) lua_copy(L, 3, 2);
-    lua_rawgeti(L, 3, FOLLOWERS);
-    if (outdated || !push_follower(L)) {
-        push_followers(L);
-        if (!push_follower(L)) return luaL_error(L, "invalid key to 'next'");
+    lua_rawgeti(L, 3, SUCCESSORS);
+    if (outdated || !push_successor(L)) {
+        push_successors(L);
+        if (!push_successor(L)) return luaL_error(L, "invalid key to 'next'");
     }
     for (; !lua_rawequal(L, 5, 3); lua_rawget(L, 4)) {
         budget_charge(L, 4 + (lua_type(L, 5) == LUA_TSTRING ? lua_rawlen(L, 5) / BYTES_PER_STEP : 0));
@@ -430,7 +430,7 @@ int lua51_event(lua_State *L)
         if (type == LUA_TTABLE) return lua51_push_whole(L, sandbox_border(L, 2));
         return luaL_error(L, "attempt to get length of a %s value", luaL_typename(L, 2));
     } else {
-        lua51_get(L, SLOT_BLANK);
+        lua51_get(L, SLOT_SHARED_METATABLE);
         lua_setmetatable(L, 2);
     }
     return 1;
