@@ -50,41 +50,15 @@ static void rpc_code(struct slice error, struct load_answer *answer)
              (const char *)name.data);
 }
 
-/* Returns the size of a complete value that has only the types of a usual answer. After 0 the caller asks mp_scan,
- * which costs far more. */
-static size_t usual_size(struct slice bytes)
-{
-    size_t at = 0, left = 1;
-    for (; left > 0 && at < bytes.size; left--) {
-        const uint8_t *head = bytes.data + at++;
-        if (*head < 0x80 || *head == 0xc0) continue; /* fixint, nil */
-        if (*head < 0x90)
-            left += 2 * (*head & 15u); /* fixmap */
-        else if (*head < 0xa0)
-            left += *head & 15u; /* fixarray */
-        else if (*head < 0xc0)
-            at += *head & 31u; /* fixstr */
-        else if (*head >= 0xcc && *head <= 0xcf)
-            at += 1u << (*head & 3); /* uint 8 to 64 */
-        else if (*head == 0xda && at + 2 <= bytes.size)
-            at += 2 + head[1] * 256u + head[2]; /* str 16 */
-        else
-            return 0;
-    }
-    return left == 0 && at <= bytes.size ? at : 0;
-}
-
 /* Reads only the first bytes of a complete message: [1, id, nil, result] is 0x94 0x01 id 0xc0 ... */
 static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
 {
     static const struct mp_limits limits = {
         .depth = MP_SCAN_DEPTH_MAX, .elements = UINT64_MAX, .bytes = ANSWER_BYTES_MAX};
-    size_t size = scan->offset == 0 ? usual_size(bytes) : 0;
-    if (size == 0) {
-        if (mp_scan(scan, bytes, &limits, &size, NULL) != ERROR_OK) return -1;
-        if (size == 0) return 0;
-        *scan = (struct mp_scan){0};
-    }
+    size_t size = 0;
+    if (mp_scan(scan, bytes, &limits, &size, NULL) != ERROR_OK) return -1;
+    if (size == 0) return 0;
+    *scan = (struct mp_scan){0};
     struct mp_reader reader = {bytes.data + 2, bytes.data + size};
     uint64_t id;
     if (size < 5 || bytes.data[0] != 0x94 || bytes.data[1] != RPC_RESPONSE) return -1;
