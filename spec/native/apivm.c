@@ -1,7 +1,6 @@
 /*
- * native.apivm: the API VM for specs. The caller acts as the node: it provides the ports
- * as functions, and the replies. Values are msgpack bytes. An error in a port is raised once the API VM has
- * returned.
+ * native.apivm: the API VM, for specs. The caller acts as the node: it provides the ports as functions, and the
+ * replies. Values are msgpack bytes. An error in a port is raised once the API VM has returned.
  */
 #include "script/api/api.h"
 

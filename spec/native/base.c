@@ -94,7 +94,7 @@ static int pack(lua_State *L)
     return push_buffer(L, &out);
 }
 
-/* value, bytes taken */
+/* Returns the value, and the number of bytes that it took. */
 static int unpack(lua_State *L)
 {
     struct slice bytes = check_slice(L, 1);
@@ -249,7 +249,7 @@ static int error_named(lua_State *L)
     return 1;
 }
 
-/* error_of(number): what is said of a number, known or not: code, http, definite */
+/* error_of(number) -> code, http, definite: for any number, also one that is not a code */
 static int error_of(lua_State *L)
 {
     enum error_code code = (enum error_code)luaL_checkinteger(L, 1);
@@ -259,7 +259,7 @@ static int error_of(lua_State *L)
     return 3;
 }
 
-/* error_text(text): as error_set keeps it */
+/* error_text(text) -> the text as error_set stores it */
 static int error_text(lua_State *L)
 {
     struct error error;
@@ -496,9 +496,9 @@ static int blob_story(lua_State *L)
 
 static lua_State *captured; /* the list of lines is on top of its stack while log_captured runs */
 
-static void capture(enum log_level level, const char *room, const char *text)
+static void capture(enum log_level level, const char *component, const char *text)
 {
-    lua_pushfstring(captured, "%s %s %s", log_level_name(level), room, text);
+    lua_pushfstring(captured, "%s %s %s", log_level_name(level), component, text);
     lua_seti(captured, -2, luaL_len(captured, -2) + 1);
 }
 
@@ -509,24 +509,24 @@ static enum log_level check_level(lua_State *L, int argument)
     return level;
 }
 
-/* log(threshold, level, room, text) -> the lines the sink got */
+/* log(threshold, level, component, text) -> the lines the sink got */
 static int log_captured(lua_State *L)
 {
     enum log_level threshold = check_level(L, 1), level = check_level(L, 2);
-    const char *room = luaL_checkstring(L, 3), *text = luaL_checkstring(L, 4);
+    const char *component = luaL_checkstring(L, 3), *text = luaL_checkstring(L, 4);
     void (*sink)(enum log_level, const char *, const char *) = log_sink;
     enum log_level before = log_threshold;
     lua_newtable(L);
     captured = L;
     log_sink = capture;
     log_threshold = threshold;
-    log_write(level, room, "%s", text);
+    log_write(level, component, "%s", text);
     log_sink = sink;
     log_threshold = before;
     return 1;
 }
 
-/* log_line(level, room, text): through the default sink */
+/* log_line(level, component, text): through the default sink */
 static int log_line(lua_State *L)
 {
     log_write(check_level(L, 1), luaL_checkstring(L, 2), "%s", luaL_checkstring(L, 3));
@@ -535,7 +535,7 @@ static int log_line(lua_State *L)
 
 /* ---- memory ---- */
 
-/* What cannot be had: ends the process. */
+/* Asks for more memory than exists, which ends the process. */
 static int memory_exhaust(lua_State *L)
 {
     if (lua_toboolean(L, 1)) {

@@ -20,9 +20,9 @@
  * snapshot_failed: token. A durable without `base` has a log that begins after its snapshot.
  */
 #include "bindings/common/fields.h"
-#include "native/core_status.h"
-#include "native/entry_table.h"
-#include "native/message_table.h"
+#include "native/tables/core_status.h"
+#include "native/tables/entry.h"
+#include "native/tables/message.h"
 #include "raft/raft.h"
 
 #include <string.h>

@@ -7,8 +7,8 @@
  */
 #include "host/replica/system.h"
 #include "bindings/common/fields.h"
-#include "native/entry_table.h"
-#include "native/snapshot_table.h"
+#include "native/tables/entry.h"
+#include "native/tables/snapshot.h"
 #include "raft/configuration.h"
 #include "raft/entry.h"
 
@@ -97,7 +97,8 @@ static void check_server(lua_State *L, struct raft_server *server)
     lua_settop(L, table);
 }
 
-/* Owned by the caller. A table that is not one raises, and leaks what was read: specs only. */
+/* The caller owns the result. A malformed table raises an error and leaks what was read, which only specs can afford.
+ */
 static struct raft_configuration check_configuration(lua_State *L, int table)
 {
     luaL_checktype(L, table, LUA_TTABLE);
@@ -171,7 +172,7 @@ static void push_configuration(lua_State *L, const struct raft_configuration *co
     lua_setfield(L, -2, "outgoing");
 }
 
-/* By way of a copy, so that every encoding in the specs checks copying too. */
+/* Encodes a copy, so that every encoding in the specs checks copying too. */
 static int configuration_encode(lua_State *L)
 {
     struct raft_configuration configuration = check_configuration(L, 1), copy = {0};
@@ -265,7 +266,7 @@ static int configuration_next(lua_State *L)
     return 1;
 }
 
-/* configuration_settled(joint, previous) -> what it is left for */
+/* configuration_settled(joint, previous) -> the configuration that follows the joint one */
 static int configuration_settled(lua_State *L)
 {
     struct raft_configuration joint = check_configuration(L, 1), next = {0};

@@ -12,7 +12,7 @@
 #include "host/replica/divergence.h"
 #include "bindings/common/fields.h"
 #include "native/values.h"
-#include "native/host_measures.h"
+#include "native/tables/host_measures.h"
 #include "native/host_world.h"
 #include "raft/entry.h"
 #include "protocol/wire/wire.h"

@@ -7,7 +7,7 @@
 
 #include "host/host.h"
 #include "bindings/common/fields.h"
-#include "native/snapshot_table.h"
+#include "native/tables/snapshot.h"
 #include "raft/entry.h"
 #include "protocol/wire/wire.h"
 
@@ -21,7 +21,7 @@ struct box {
     int problem; /* registry: what was raised first; LUA_NOREF: nothing */
 };
 
-/* Raises what was raised meanwhile; else returns what is on the stack above `base`. */
+/* Raises the first error of a port or of the machine, if there was one. Otherwise returns `results`. */
 static inline int finish(struct box *box, int results)
 {
     if (box->problem == LUA_NOREF) return results;
@@ -365,7 +365,7 @@ static inline enum error_code machine_load(void *context, const struct machine_e
     return code;
 }
 
-/* Lua answers the reply's bytes and, when it is none that went well, the error's name. */
+/* The Lua function returns the reply's bytes, and the name of an error if the command has failed. */
 static inline enum error_code take_result(struct box *box, struct buffer *reply)
 {
     lua_State *L = box->L;
@@ -415,7 +415,7 @@ static inline void machine_encode(void *context, struct buffer *out)
     (void)out; /* the host never asks */
 }
 
-/* begin answers the hash, step the bytes and whether there is more; end is told. */
+/* In Lua, begin returns the hash, step returns the bytes and whether there are more, and end returns nothing. */
 static inline uint64_t machine_snapshot_begin(void *context)
 {
     begin(context, MACHINE, "snapshot_begin");
@@ -447,7 +447,8 @@ static inline void machine_snapshot_end(void *context)
     call(context, 0, 0);
 }
 
-/* Each answers nothing, or the name of an error and what is wrong; feed first how many bytes belong to it. */
+/* Each Lua function returns nothing, or the name and text of an error. feed first returns how many bytes it has used.
+ */
 static inline enum error_code take_failure(lua_State *L, struct error *error)
 {
     enum error_code code = ERROR_OK;

@@ -16,9 +16,9 @@
 
 static struct http_connection *check_connection(lua_State *L)
 {
-    struct http_connection **box = luaL_checkudata(L, 1, CONNECTION_METATABLE);
-    luaL_argcheck(L, *box != NULL, 1, "closed");
-    return *box;
+    struct http_connection **handle = luaL_checkudata(L, 1, CONNECTION_METATABLE);
+    luaL_argcheck(L, *handle != NULL, 1, "closed");
+    return *handle;
 }
 
 /* connection{head_bytes_max=, body_bytes_max=} */
@@ -29,18 +29,18 @@ static int connection_new(lua_State *L)
         .head_bytes_max = (size_t)field_u64(L, 1, "head_bytes_max"),
         .body_bytes_max = (size_t)field_u64(L, 1, "body_bytes_max"),
     };
-    struct http_connection **box = lua_newuserdatauv(L, sizeof *box, 0);
-    *box = NULL;
+    struct http_connection **handle = lua_newuserdatauv(L, sizeof *handle, 0);
+    *handle = NULL;
     luaL_setmetatable(L, CONNECTION_METATABLE);
-    *box = http_connection_new(&limits);
+    *handle = http_connection_new(&limits);
     return 1;
 }
 
 static int connection_free(lua_State *L)
 {
-    struct http_connection **box = luaL_checkudata(L, 1, CONNECTION_METATABLE);
-    http_connection_free(*box);
-    *box = NULL;
+    struct http_connection **handle = luaL_checkudata(L, 1, CONNECTION_METATABLE);
+    http_connection_free(*handle);
+    *handle = NULL;
     return 0;
 }
 

@@ -55,7 +55,7 @@ static int machine_has(lua_State *L)
     return 2;
 }
 
-/* machine:fail_allocation(nth): the system refuses the VM memory from that allocation on; 0: not */
+/* machine:fail_allocation(nth): from that allocation on, the system refuses the VM memory; 0 turns that off */
 static int machine_fail_allocation(lua_State *L)
 {
     fsm_fail_allocation(check_machine(L, 1)->fsm, (uint64_t)luaL_checkinteger(L, 2));

@@ -21,38 +21,38 @@
 
 #define SESSIONS_TYPE "native.sessions"
 
-struct box {
+struct fixture {
     struct sessions sessions;
     struct settings settings;
     bool closed;
 };
 
-static struct box *check_box(lua_State *L)
+static struct fixture *check_fixture(lua_State *L)
 {
     return luaL_checkudata(L, 1, SESSIONS_TYPE);
 }
 
-static struct box *box_new(lua_State *L, int settings)
+static struct fixture *fixture_new(lua_State *L, int settings)
 {
-    struct box *box = lua_newuserdatauv(L, sizeof *box, 0);
-    memset(box, 0, sizeof *box);
-    sessions_init(&box->sessions);
-    settings_init(&box->settings);
+    struct fixture *self = lua_newuserdatauv(L, sizeof *self, 0);
+    memset(self, 0, sizeof *self);
+    sessions_init(&self->sessions);
+    settings_init(&self->settings);
     luaL_setmetatable(L, SESSIONS_TYPE);
-    if (!lua_istable(L, settings)) return box;
+    if (!lua_istable(L, settings)) return self;
     for (lua_pushnil(L); lua_next(L, settings); lua_pop(L, 1)) {
         struct error error;
-        if (settings_set(&box->settings, luaL_checkstring(L, -2), (uint64_t)luaL_checkinteger(L, -1), &error)) {
+        if (settings_set(&self->settings, luaL_checkstring(L, -2), (uint64_t)luaL_checkinteger(L, -1), &error)) {
             luaL_error(L, "%s", error.text);
         }
     }
-    return box;
+    return self;
 }
 
 static int new (lua_State *L)
 {
     lua_settop(L, 1);
-    box_new(L, 1);
+    fixture_new(L, 1);
     return 1;
 }
 
@@ -61,23 +61,23 @@ static int decode(lua_State *L)
     lua_settop(L, 2);
     struct slice bytes = check_slice(L, 1);
     struct error error;
-    struct box *box = box_new(L, 2);
-    if (sessions_decode(&box->sessions, bytes, &error) != ERROR_OK) return push_failure(L, &error);
+    struct fixture *self = fixture_new(L, 2);
+    if (sessions_decode(&self->sessions, bytes, &error) != ERROR_OK) return push_failure(L, &error);
     return 1;
 }
 
 static int close(lua_State *L)
 {
-    struct box *box = check_box(L);
-    if (!box->closed) sessions_deinit(&box->sessions);
-    box->closed = true;
+    struct fixture *self = check_fixture(L);
+    if (!self->closed) sessions_deinit(&self->sessions);
+    self->closed = true;
     return 0;
 }
 
 static int advance(lua_State *L)
 {
-    struct box *box = check_box(L);
-    sessions_advance(&box->sessions, &box->settings, (uint64_t)luaL_checkinteger(L, 2));
+    struct fixture *self = check_fixture(L);
+    sessions_advance(&self->sessions, &self->settings, (uint64_t)luaL_checkinteger(L, 2));
     return 0;
 }
 
@@ -103,16 +103,16 @@ static int push_answer(lua_State *L, enum error_code code, struct buffer *reply)
 
 static int command(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct fixture *self = check_fixture(L);
     struct raft_entry entry = check_entry(L);
     struct slice name = slice_text(field_text(L, 2, "code")), answer = field_slice(L, 2, "reply");
     struct buffer reply = {0};
     enum error_code code = ERROR_OK;
     if (name.size > 0) error_from_name((const char *)name.data, name.size, &code);
-    bool run = sessions_admit(&box->sessions, &box->settings, &entry, &code, &reply);
+    bool run = sessions_admit(&self->sessions, &self->settings, &entry, &code, &reply);
     if (run) {
         buffer_append_slice(&reply, answer);
-        sessions_keep(&box->sessions, &box->settings, &entry, code, answer);
+        sessions_keep(&self->sessions, &self->settings, &entry, code, answer);
     }
     push_answer(L, code, &reply);
     lua_pushboolean(L, run);
@@ -121,28 +121,28 @@ static int command(lua_State *L)
 
 static int session(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct fixture *self = check_fixture(L);
     struct raft_entry entry = check_entry(L);
     struct buffer reply = {0};
-    return push_answer(L, sessions_apply(&box->sessions, &box->settings, &entry, 0, &reply), &reply);
+    return push_answer(L, sessions_apply(&self->sessions, &self->settings, &entry, 0, &reply), &reply);
 }
 
 static int encode(lua_State *L)
 {
     struct buffer bytes = {0};
-    sessions_encode(&check_box(L)->sessions, &bytes);
+    sessions_encode(&check_fixture(L)->sessions, &bytes);
     return push_buffer(L, &bytes);
 }
 
 static int hash(lua_State *L)
 {
-    lua_pushinteger(L, (lua_Integer)sessions_hash(&check_box(L)->sessions));
+    lua_pushinteger(L, (lua_Integer)sessions_hash(&check_fixture(L)->sessions));
     return 1;
 }
 
 static int figures(lua_State *L)
 {
-    const struct sessions *sessions = &check_box(L)->sessions;
+    const struct sessions *sessions = &check_fixture(L)->sessions;
     lua_createtable(L, 0, 4);
     set_u64(L, "open", sessions->count);
     set_u64(L, "bytes", sessions->bytes);

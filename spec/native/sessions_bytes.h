@@ -18,8 +18,8 @@ static inline void sessions_encode(const struct sessions *sessions, struct buffe
     mp_write_integer(mp_put(&map, "version"), FORMAT_LEVEL);
 }
 
-/* Into a freshly initialised one, which it is again after a failure. VERSION; CORRUPT: not exactly what sessions_encode
- * writes. */
+/* Decodes into newly initialised sessions, which are empty again after a failure. Fails with VERSION, or with CORRUPT
+ * if the bytes are not exactly what sessions_encode writes. */
 static inline enum error_code sessions_decode(struct sessions *sessions, struct slice bytes, struct error *error)
 {
     static const struct mp_limits limits = {.depth = 5, .elements = UINT32_MAX, .bytes = SIZE_MAX};

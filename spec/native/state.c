@@ -316,7 +316,7 @@ static int tree_written(lua_State *L)
     return 1;
 }
 
-/* What the tree takes, and what this transaction has added to it. */
+/* Returns the size of the tree in bytes, and how much of it this transaction has added. */
 static int tree_bytes(lua_State *L)
 {
     lua_pushinteger(L, (lua_Integer)state_bytes(to_tree(L, 1)));
@@ -331,7 +331,7 @@ static int tree_encode(lua_State *L)
     return push_buffer(L, &out);
 }
 
-/* Replaces everything by what the bytes say. */
+/* Replaces the whole tree by the one that the bytes encode. */
 static int tree_decode(lua_State *L)
 {
     struct state *state = to_tree(L, 1);
@@ -371,7 +371,7 @@ static int new_tree(lua_State *L)
 
 /* ---- snapshots and back ---- */
 
-/* The tree is its user value. A snapshot of a tree that is gone is gone with it. */
+/* The tree is the snapshot's user value. Freeing the tree also frees the snapshot. */
 static int tree_snapshot(lua_State *L)
 {
     struct state *state = to_tree(L, 1);

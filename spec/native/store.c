@@ -9,8 +9,8 @@
  * What fails returns nil, the error's code and its text.
  */
 #include "bindings/common/fields.h"
-#include "native/entry_table.h"
-#include "native/snapshot_table.h"
+#include "native/tables/entry.h"
+#include "native/tables/snapshot.h"
 #include "sim/disk/vfs_lossy.h"
 #include "store/inspect/inspect.h"
 #include "store/meta.h"
@@ -26,36 +26,36 @@
 
 /* ---- lossy disks ---- */
 
-struct disk_box {
+struct disk_object {
     struct vfs_lossy *disk;
     char name[48];
 };
 
-static struct disk_box *check_disk_box(lua_State *L, int argument)
+static struct disk_object *check_disk_object(lua_State *L, int argument)
 {
     return luaL_checkudata(L, argument, DISK_TYPE);
 }
 
 static struct vfs_lossy *check_disk(lua_State *L)
 {
-    return check_disk_box(L, 1)->disk;
+    return check_disk_object(L, 1)->disk;
 }
 
 static int disk_new(lua_State *L)
 {
     static unsigned made;
-    struct disk_box *box = lua_newuserdatauv(L, sizeof *box, 0);
-    snprintf(box->name, sizeof box->name, "lossy-%p-%u", (void *)box, ++made);
-    box->disk = vfs_lossy_new(box->name, (uint64_t)luaL_optinteger(L, 1, 1));
+    struct disk_object *self = lua_newuserdatauv(L, sizeof *self, 0);
+    snprintf(self->name, sizeof self->name, "lossy-%p-%u", (void *)self, ++made);
+    self->disk = vfs_lossy_new(self->name, (uint64_t)luaL_optinteger(L, 1, 1));
     luaL_setmetatable(L, DISK_TYPE);
     return 1;
 }
 
 static int disk_free(lua_State *L)
 {
-    struct disk_box *box = check_disk_box(L, 1);
-    vfs_lossy_free(box->disk);
-    box->disk = NULL;
+    struct disk_object *self = check_disk_object(L, 1);
+    vfs_lossy_free(self->disk);
+    self->disk = NULL;
     return 0;
 }
 
@@ -138,15 +138,15 @@ static int disk_restore(lua_State *L)
 
 /* ---- stores ---- */
 
-struct store_box {
+struct store_object {
     struct store *store;
 };
 
 static struct store *check_store(lua_State *L)
 {
-    struct store_box *box = luaL_checkudata(L, 1, STORE_TYPE);
-    luaL_argcheck(L, box->store, 1, "the store is closed");
-    return box->store;
+    struct store_object *self = luaL_checkudata(L, 1, STORE_TYPE);
+    luaL_argcheck(L, self->store, 1, "the store is closed");
+    return self->store;
 }
 
 /* The disk becomes the store's user value: it must not be collected first. */
@@ -164,21 +164,21 @@ static int store_lua_open(lua_State *L)
         .journal_after_bytes = (uint32_t)field_u64(L, 1, "journal_after_bytes"),
     };
     if (options.id[0] == 0) options.id = NULL;
-    struct store_box *box = lua_newuserdatauv(L, sizeof *box, 1);
-    box->store = NULL;
+    struct store_object *self = lua_newuserdatauv(L, sizeof *self, 1);
+    self->store = NULL;
     luaL_setmetatable(L, STORE_TYPE);
-    if (lua_getfield(L, 1, "disk") != LUA_TNIL) options.vfs = check_disk_box(L, -1)->name;
+    if (lua_getfield(L, 1, "disk") != LUA_TNIL) options.vfs = check_disk_object(L, -1)->name;
     lua_setiuservalue(L, -2, 1);
     struct error error;
-    if (store_open(&options, &box->store, &error)) return push_failure(L, &error);
+    if (store_open(&options, &self->store, &error)) return push_failure(L, &error);
     return 1;
 }
 
 static int store_lua_close(lua_State *L)
 {
-    struct store_box *box = luaL_checkudata(L, 1, STORE_TYPE);
-    store_close(box->store);
-    box->store = NULL;
+    struct store_object *self = luaL_checkudata(L, 1, STORE_TYPE);
+    store_close(self->store);
+    self->store = NULL;
     return 0;
 }
 

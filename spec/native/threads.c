@@ -20,7 +20,7 @@
  */
 #include "base/memory.h"
 #include "bindings/common/fields.h"
-#include "native/snapshot_table.h"
+#include "native/tables/snapshot.h"
 #include "node/memory_limit.h"
 #include "node/disk/snapshot_thread.h"
 #include "raft/entry.h"
@@ -287,7 +287,7 @@ static int durable(lua_State *L)
     return 1;
 }
 
-/* ---- lives ---- */
+/* ---- opening and closing ---- */
 
 static int start(lua_State *L, struct threads *t)
 {

@@ -104,7 +104,7 @@ static inline void pack_value(lua_State *L, struct buffer *out)
     lua_pop(L, 1);
 }
 
-/* Pushes the next value; raises what is malformed. */
+/* Pushes the next value. Raises an error if it is malformed. */
 static inline void unpack_value(lua_State *L, struct mp_reader *reader)
 {
     struct mp_item item;

@@ -6,7 +6,7 @@
 #include "protocol/wire/wire.h"
 
 #include "base/msgpack/mp.h"
-#include "native/message_table.h"
+#include "native/tables/message.h"
 #include "protocol/wire/rpc.h"
 
 #include <string.h>
@@ -62,9 +62,9 @@ static void push_frame(lua_State *L, const struct wire_frame *frame, const struc
         push_fields(L, wire_fields(frame->type), &frame->message);
 }
 
-/* decode(bytes, [offset in the blob]) -> frame, entries there is room for. The bytes are decoded
- * from a blob of exactly their size (and offset), so that a sanitizer sees a step past either end.
- * After a failure the fourth value is the room. */
+/* decode(bytes, [offset in the blob]) -> frame, the capacity for entries. The bytes are decoded from a blob of exactly
+ * their size (and offset), so that a sanitizer sees a step past either end. After a failure the capacity is the fourth
+ * value. */
 static int decode(lua_State *L)
 {
     struct slice bytes = check_slice(L, 1);
@@ -88,7 +88,7 @@ static int decode(lua_State *L)
     return results + 1;
 }
 
-/* frame_size(bytes, most) -> size, 0 when more is needed */
+/* frame_size(bytes, max) -> size, 0 when more is needed */
 static int frame_size(lua_State *L)
 {
     struct error error;
@@ -136,7 +136,7 @@ static void push_rpc(lua_State *L, const struct rpc_message *message)
     set_slice(L, "result", message->result);
 }
 
-/* rpc_parse(bytes, step, most) -> the messages found when the stream comes `step` bytes at a time,
+/* rpc_parse(bytes, step, max) -> the messages found when the stream comes `step` bytes at a time,
  * how many bytes are left over; after a failure: nil, code, text, the messages before it */
 static int rpc_parse(lua_State *L)
 {

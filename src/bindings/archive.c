@@ -1,18 +1,19 @@
 /*
  * moonclave.archive: reads and checks backups, for lua/moonclave/cli/backups.lua.
  *
- *   reader() -> reader            Checks a backup while its bytes are read. The state stays in memory until it is
- * closed. checksum(bytes) -> integer    Returns the hash that protects a history.
+ *   reader() -> reader                Checks a backup while it is read. Keeps the state in memory until it is closed.
+ *   checksum(bytes) -> integer        Returns the hash that protects a history.
  *
- *   reader:feed(bytes) -> data    Returns the part of the snapshot that is in these bytes.
- *   reader:finish() -> about      Must follow the last byte. Returns { app, bytes, checksum, cluster, format_level,
- *                                 index, items, keys, servers and outgoing (common/trees.h), sessions, settings,
- *                                 state_hash, term, time_ms }. Hashes and the cluster are 16 hexadecimal digits.
+ *   reader:feed(bytes) -> data        Returns the part of the snapshot that is in these bytes.
+ *   reader:finish() -> about          Must follow the last byte. Returns { app, bytes, checksum, cluster, format_level,
+ *                                     index, items, keys, servers and outgoing (common/trees.h), sessions, settings,
+ *                                     state_hash, term, time_ms }. Hashes and the cluster are 16 hexadecimal digits.
  *   reader:rest() -> bytes, offset    Returns the bytes after the end of the backup, and where they begin.
- *   reader:system() -> app        Returns { bundle, config, init = the entry that loaded the app, last = the last
- * entry, fence_offset, error = why the app does not load, or nil }. reader:state(take) -> hash    Calls take(bytes) for
- * each piece of the app's state, as a state machine restores it. reader:origin() -> cluster, meta    Returns what the
- * first step of a restore needs (host/replica/restore_log.c). reader:close()
+ *   reader:system() -> app            Returns { bundle, config, init = the entry that loaded the app, last = the last
+ *                                     entry, fence_offset, error = why the app does not load, or nil }.
+ *   reader:state(take) -> hash        Calls take(bytes) for each piece of the app's state, for a machine to restore.
+ *   reader:origin() -> cluster, meta  Returns what the first step of a restore needs (host/replica/restore_log.c).
+ *   reader:close()
  *
  * Functions that fail return nil, the error's code and its text.
  */

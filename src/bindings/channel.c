@@ -12,9 +12,8 @@
  *   clock() -> seconds                 Reads the monotonic clock.
  *   random() -> number                 Returns a number from 0 up to, but not including, 1.
  *
- *   channel:send(method, params) -> id, offset
- *                                      Queues a request with packed params. It ends at `offset` in the stream.
- *   channel:written() -> offset        Returns how many bytes were written. Requests that end later are not sent yet.
+ *   channel:send(method, params) -> id, offset    Queues a request with packed params, which ends at this offset.
+ *   channel:written() -> offset        Returns how many bytes were written. A request that ends later is not sent yet.
  *   channel:work()                     Connects, reads and writes as far as possible without waiting.
  *   channel:flush()                    Only writes.
  *   channel:next() -> id, error, result    Returns the next answer, or nothing.

@@ -3,7 +3,6 @@
  * until `logged` is called. `ranges` has the functions of script/ranges.h, for plain tables.
  */
 #include "base/types/batch.h"
-#include "bindings/common/changes.h"
 #include "bindings/common/machine.h"
 #include "bindings/modules.h"
 #include "script/bundle.h"
@@ -189,7 +188,7 @@ static int machine_traceback(lua_State *L)
     return push_slice(L, fsm_traceback(check_machine(L, 1)->fsm));
 }
 
-/* machine:changes(after): how the other machine's state differs (common/changes.h) */
+/* machine:changes(after): how the other machine's state differs (common/changes.c) */
 static int machine_changes(lua_State *L)
 {
     const struct machine_object *before = check_machine(L, 1), *after = check_machine(L, 2);

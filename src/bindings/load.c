@@ -1,15 +1,17 @@
 /*
  * moonclave.load: the load generator of `moonclave bench` (net/load.h), and the two protocols that it uses.
  *
- *   open(options) -> load      The options are { servers = { { host, port }, ... }, clients, pipeline, keys, reads,
- * http, token, put, get }. With a token, msgpack-RPC is encrypted. `put` and `get` are requests as bytes, in which KEY
- * is replaced by a key, and in msgpack-RPC also the id of 32 bits. Another C module may supply `protocol`, a struct
- * load_protocol, and `job`, a struct load_job for the requests `take` and `ack`. load:run(phase, seconds) -> ended,
- * state    Runs "connect", "fill", "warmup", "measure" or "drain" for up to this time. `ended` is true if the phase is
- * over. load:close() -> state      Requests without an answer count as errors.
+ *   open(options) -> load   The options are { servers = { { host, port }, ... }, clients, pipeline, keys, reads, http,
+ *                           token, put, get }. With a token, msgpack-RPC is encrypted. `put` and `get` are requests as
+ *                           bytes, in which KEY and the 32-bit id of msgpack-RPC are replaced. Another C module may
+ *                           supply `protocol`, a struct load_protocol, and `job`, a struct load_job for the requests
+ *                           `take` and `ack`.
+ *   load:run(phase, seconds) -> ended, state
+ *                           Runs "connect", "fill", "warmup", "measure" or "drain" for up to this time.
+ *   load:close() -> state   Requests without an answer count as errors.
  *
- * A state is { connected, filled, jobs, why, server, refused, foreign, put = figures, get = figures, errors =
- * { { code, count }, ... } }. Figures are { succeeded, failed, p50_ms, p99_ms, p99_9_ms, max_ms }.
+ * A state is { connected, filled, jobs, why, server, refused, foreign, put = figures, get = figures, errors = { { code,
+ * count }, ... } }. Figures are { succeeded, failed, p50_ms, p99_ms, p99_9_ms, max_ms }.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"

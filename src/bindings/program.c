@@ -2,17 +2,18 @@
  * moonclave.program: what the commands in Lua need from the program and from the system.
  *
  *   settings() -> list               Returns the rows of base/types/settings.h as { name, initial, unit, help, text =
- * the initial value as people write it, scope = "node" or "cluster" }. setting(name, text) -> number    Parses a
- * setting's value: "64MiB" is 67108864. Fails with nil and the reason. format(name, number) -> text     Formats a
- * setting's value. Returns nil if there is no such setting. check(values) -> true            Checks that settings {
- * name = number } fit together. Fails with nil and the reason. address(text) -> host, port      Splits "127.0.0.1:5001"
- * or "[::1]:5001". Returns nil if it is not an address. event_types() -> names           Returns the names of
- * base/types/event.h. judge(report) -> report          Evaluates a node's health report again
- * (host/requests/health_report.h). nearest(wrong, names) -> name    Returns the name that is closest to a mistyped one,
- * or nil if none is close. library(name, compiled) -> path  Calls library_folder (script/library.h), and raises its
- * error. path() -> text                   Returns the path of the running program. protect_output(path) Turns SIGPIPE
- * and SIGXFSZ into errors of `write`. Until the next call, SIGINT and SIGTERM remove the file at `path`, unless that is
- * nil, before they end the program.
+ *                                    the initial value as people write it, scope = "node" or "cluster" }.
+ *   setting(name, text) -> number    Parses a value: "64MiB" is 67108864. Fails with nil and the reason.
+ *   format(name, number) -> text     Formats a setting's value. Returns nil if there is no such setting.
+ *   check(values) -> true            Checks that settings { name = number } agree. Fails with nil and the reason.
+ *   address(text) -> host, port      Splits "127.0.0.1:5001" or "[::1]:5001". Returns nil if it is not an address.
+ *   event_types() -> names           Returns the names of base/types/event.h.
+ *   judge(report) -> report          Evaluates a node's health report again (host/requests/health_report.h).
+ *   nearest(wrong, names) -> name    Returns the name that is closest to a mistyped one, or nil if none is close.
+ *   library(name, compiled) -> path  Calls library_folder (script/library.h), and raises its error.
+ *   path() -> text                   Returns the path of the running program.
+ *   protect_output(path)             Turns SIGPIPE and SIGXFSZ into errors of `write`. Until the next call, SIGINT and
+ *                                    SIGTERM remove the file at `path`, if one is given, and then end the program.
  *
  * These functions fail as those of `io` do, with nil, a message and errno:
  *

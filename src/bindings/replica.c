@@ -3,11 +3,11 @@
  * a running node, so sessions, settings, deploys and restores have the same outcomes. Entries are bytes (raft/entry.h).
  *
  *   new() -> replica
- *   path_hash(parent, key) -> hash    Calls state_path_hash (state/state.h). Without arguments: the root's hash.
+ *   path_hash(parent, key) -> hash    Calls state_path_hash (state/state.h). No arguments stand for the root.
  *   replica:restore(meta, pieces)     Starts from a snapshot: its encoded meta, and a list of its bytes.
  *   replica:skip(entry)               Announces a SKIP, before the entry that it skips is applied.
- *   replica:apply(entry) -> outcome   { code, answer, bytes (of the answer), ran (the app was called), took_us,
- *                                     loaded (it brought an app), written = list of { path_hash, key },
+ *   replica:apply(entry) -> outcome   Returns { code, answer, bytes (of the answer), ran (the app was called),
+ *                                     took_us, loaded (it brought an app), written = list of { path_hash, key },
  *                                     timers = list of { answer, body = { name, argument }, code, due, timer } }
  *   replica:upgrade(bundle) -> from, to    Switches to another app, and ignores later DEPLOYs. Needs an app.
  *   replica:get(keys) -> value;  replica:hash() -> 16 hexadecimal digits

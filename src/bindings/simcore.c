@@ -1,22 +1,22 @@
 /*
  * moonclave.simcore: the simulator, for lua/moonclave/sim.lua and lua/moonclave/sim/. Times are virtual microseconds,
- * nodes count from 0.
+ * and nodes count from 0.
  *
- *   run(options) -> result table, at the end of the run
- *   new(options) -> simulation, to be advanced and, if `manual`, driven by hand
- *   states() -> the cells of the tables of states: name -> can today's code reach it?
- *   faults(), calms() -> lists of names: name i is bit i - 1 of the options kinds and calm
- *   moments() -> what `moment` gets: list of { name, format } by kind, and the names of the messages' types
+ *   run(options) -> result      Runs a simulation to its end.
+ *   new(options) -> simulation  Makes one that the caller advances, and also drives if it is `manual`.
+ *   states() -> table           Maps each cell of the coverage tables to whether the code can reach it.
+ *   faults(), calms() -> names  The i-th name stands for bit i - 1 of the option `kinds` or `calm`.
+ *   moments() -> kinds, types   Describes what the option `moment` gets (sim/moments.c).
  *   pack(value) -> bytes; unpack(bytes) -> value; json(value) -> text
  *
- * options: seed, nodes, clients, duration_us, steps, outcome_only, poison, copies, late, deploys, disk, manual;
- * app (a path), bundle (bytes); next_bundle (bytes, deployed at some moment, when deployed(time, what) is called);
- * kinds, calm (bits), faults, asks (ascending lists): what is left out, or with only_faults, only_asks what is kept;
- * trace (true: result.trace has the lines; a path: they are written there at once, and stay if an assert ends the run);
- * moment(time, step, kind, ...) gets what happens (sim/moments.c); struck(number, kind, time, what). A workload:
+ * The options are those of struct sim_options, under the names in sim/options.c. The app is `app`, a path, or `bundle`,
+ * its bytes. If `trace` is true, the result has the lines of the trace. If it is a path, they are written there at
+ * once, and so survive an assert. The options may have these functions, whose errors `run` and `advance` raise:
+ *
  *   next(client, random) -> nil, or kind, name, arguments, consistency, timeout_ms
- *   ended(operation), applied(number, index), state(index, state) -> true or false, why; state_every
- * If one of these functions raises an error, run and advance raise it.
+ *   state(index, state) -> true, or false and why
+ *   ended(operation), applied(number, index, time), deployed(time, index)
+ *   struck(number, kind, time, what), moment(time, step, kind, ...)
  */
 #include "base/memory.h"
 #include "bindings/modules.h"
@@ -116,7 +116,7 @@ static void close_simulation(struct simulation *self, struct sim_result *result)
     buffer_deinit(&self->ask);
 }
 
-/* advance(until) -> boolean; false: the run is over */
+/* advance(until) -> false if the run is over */
 static int simulation_advance(lua_State *L)
 {
     struct simulation *self = enter(L);
@@ -201,7 +201,7 @@ static int push_asked(lua_State *L, uint64_t number)
 static int simulation_ask(lua_State *L)
 {
     struct simulation *self = enter(L);
-    self->L = NULL; /* asking calls no functions, and may raise an error */
+    self->L = NULL; /* Asking calls no functions, and may raise an error. */
     unsigned node = check_node(L, self, 2);
     struct sim_ask ask = {0};
     simulation_check_ask(L, 3, &self->ask, &ask);
@@ -387,7 +387,6 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {NULL, NULL},
     };
     define_type(L, SIMULATION, methods);
-
     luaL_newlib(L, functions);
     set_value_constructors(L);
     return 1;

@@ -7,9 +7,10 @@
  *                                   signals are caught for keys(). Returns whether there is a terminal.
  *   keys(seconds, max, fd) -> text  Returns up to `max` bytes that were typed. Otherwise returns nil and "resized",
  *                                   "interrupted" (Ctrl-C) or "ended" (another signal, or the terminal is gone); or
- * only nil, if the time is over or `fd` is readable. suspend()                       Does what Ctrl-Z does in other
- * programs. Call raw(false) first. width(code) -> columns          Returns how many columns the terminal uses for this
- * character. interruptible(f, ...)           Is like pcall, but Ctrl-C raises the value `interrupted` in f.
+ *                                   only nil, if the time is over or `fd` is readable.
+ *   suspend()                       Does what Ctrl-Z does in other programs. Call raw(false) first.
+ *   width(code) -> columns          Returns how many columns the terminal uses for this character.
+ *   interruptible(f, ...)           Is like pcall, but Ctrl-C raises the value `interrupted` in f.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"

@@ -1,19 +1,21 @@
 /*
  * moonclave.workers: child processes that send messages, for work that uses every core and may die of an assert.
  *
- *   start(function(send) ... end) -> worker   Forks. The child runs the function, which sends messages by send(bytes).
- *   run(file, words, terminal) -> worker      Forks. The child runs the program `file` with these words, its name
- * first. Its standard input ends when this process ends, and Ctrl-C does not reach it. If `terminal` is true, the child
- * uses the terminal instead. wait(workers, seconds)   Waits until one of the workers has sent or printed something, or
- * has ended. take_signal() -> number  Returns SIGINT, SIGTERM or SIGHUP, if one has arrived since the last call. From
- * the first call on, these signals and SIGPIPE have no other effect. cores() -> number        Returns the number of
- * processors.
+ *   start(f) -> worker        Forks. The child runs f(send), and sends messages by send(bytes).
+ *   run(file, words, terminal) -> worker
+ *                             Forks. The child runs the program `file` with these words, its name first. Its standard
+ *                             input ends when this process ends, and Ctrl-C does not reach it. If `terminal` is true,
+ *                             the child uses the terminal instead.
+ *   wait(workers, seconds)    Waits until one of the workers has sent or printed something, or has ended.
+ *   take_signal() -> number   Returns SIGINT, SIGTERM or SIGHUP, if one has arrived since the last call. From the first
+ *                             call on, these signals and SIGPIPE have no other effect.
+ *   cores() -> number         Returns the number of processors.
  *
- *   worker:take() -> bytes   Returns the next message, or nil if none has arrived.
- *   worker:ended() -> table  Returns nil while the child runs or sends, and then { status or signal, output }.
- *   worker:printed() -> text Returns what a program has printed since the last call.
- *   worker:terminate()       Sends SIGTERM.
- *   worker:kill()            Sends SIGKILL, and waits for the end.
+ *   worker:take() -> bytes    Returns the next message, or nil if none has arrived.
+ *   worker:ended() -> table   Returns nil while the child runs or sends, and then { status or signal, output }.
+ *   worker:printed() -> text  Returns what a program has printed since the last call.
+ *   worker:terminate()        Sends SIGTERM.
+ *   worker:kill()             Sends SIGKILL, and waits for the end.
  *
  * A worker is killed when it is collected. Of the output of a function, only the last 16 KiB are kept. A message is its
  * length (4 bytes, little-endian) and its bytes.

@@ -1,6 +1,6 @@
 -- Adapts Lua for api.lua. The node runs this in each new Lua state, before the app.
 -- luacheck: globals os.exit os.setlocale coroutine.create coroutine.resume coroutine.wrap
-local is_wait, unpark, parked, watch = ...
+local WAIT, unpark, parked, watch = ...
 setmetatable(parked, { __mode = "k" })
 
 os.exit, os.setlocale = nil, nil -- they would affect all handlers
@@ -18,7 +18,7 @@ end
 local resume, yield, create = coroutine.resume, coroutine.yield, coroutine.create
 
 local function pass(co, ok, first, ...)
-  if ok and is_wait(first) then return pass(co, resume(co, yield(first))) end
+  if ok and first == WAIT then return pass(co, resume(co, yield(first))) end
   return ok, first, ...
 end
 
@@ -37,4 +37,11 @@ function coroutine.create(f) return watch(create(f)) end
 function coroutine.wrap(f)
   local co = watch(create(f))
   return function(...) return raise(pass(co, resume(co, ...))) end
+end
+
+-- Runs the callbacks of luv that are due. Returns the timeout and the descriptor of its loop, unless that is empty.
+local loaded = package.loaded
+return function()
+  local luv = loaded.luv
+  if luv and luv.run "nowait" then return luv.backend_timeout(), luv.backend_fd() end
 end

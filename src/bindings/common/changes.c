@@ -6,11 +6,8 @@
  * RECORD_MAX plain values, two or more levels below the root. So `items.k1` is one item with all its fields, and so is
  * each key of a flat `settings`.
  */
-#include "bindings/common/changes.h"
-
-#include "bindings/common/fields.h"
+#include "bindings/common/machine.h"
 #include "script/tree.h"
-#include "script/values.h"
 
 #define RECORD_MAX   8
 #define RECORD_DEPTH 3 /* The root has depth 1. */

@@ -6,9 +6,9 @@
 
 #define MOMENT_VALUES_MAX 40 /* more than a moment has */
 
-/* The values of each kind: n node, p peer, # number, a b c values, h the first value as half a hash, u until_us,
- * t text, y the msgpack body; M message, S changes of a state, R request, C cut connections: see the functions
- * below. */
+/* The letters name the values that each kind has: n is the node, p the peer, # the number, a b c the values, h half of
+ * the hash in the first value, u until_us, t the text, and y the msgpack body. The functions below push M, a message;
+ * S, the changes of a state; R, a request; and C, the cut connections. */
 static const char *const moment_formats[MOMENT_KINDS] = {
     [MOMENT_start] = "n#ab",    [MOMENT_stop] = "n#",       [MOMENT_stopped] = "n#",    [MOMENT_crash] = "n#t",
     [MOMENT_fatal] = "n#t",     [MOMENT_kept] = "nab",      [MOMENT_role] = "n#ap",     [MOMENT_state] = "nS",

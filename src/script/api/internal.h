@@ -17,7 +17,7 @@
 #define API_LOAD_BUDGET_MS 2000 /* for loading an app with its start(), and for its stop() */
 #define API_HEADERS_MAX    64   /* in a response */
 #define IDLE_THREADS_MAX   64
-#define PARKED             "moonclave.parked" /* in the registry: thread -> exchange, for handlers that have been parked */
+#define PARKED             "moonclave.parked"        /* in the registry: maps parked threads to their exchanges */
 #define RESULT_METATABLE   "result of cluster.relay" /* a userdata: one msgpack value */
 #define VM_INTERRUPTED     "interrupted: it computed for more than %d ms without waiting"
 
@@ -62,6 +62,7 @@ struct vm {
     struct buffer bundle; /* where require looks first */
     struct buffer access; /* {"commands": {NAME: ROLE}, "public": boolean}, from api/load.lua */
     int stop, on_event;   /* references to the api's functions; LUA_REFNIL: it has none */
+    int turn;             /* a reference to the function that runs the callbacks of luv */
     size_t exchanges;     /* handlers under way */
     bool has_luv;
     bool retired; /* a newer app is loaded: to be freed after the last handler */

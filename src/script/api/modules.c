@@ -84,28 +84,12 @@ void modules_open(lua_State *L)
     }
 }
 
-/* Returns the timeout and the descriptor of luv's loop, or nothing if the loop is empty. */
-static int turn(lua_State *L)
-{
-    lua_getfield(L, LUA_REGISTRYINDEX, LUA_LOADED_TABLE);
-    if (lua_getfield(L, 1, "luv") != LUA_TTABLE) return 0;
-    lua_getfield(L, 2, "run");
-    lua_pushliteral(L, "nowait");
-    lua_call(L, 1, 1);
-    if (!lua_toboolean(L, -1)) return 0;
-    lua_getfield(L, 2, "backend_timeout");
-    lua_call(L, 0, 1);
-    lua_getfield(L, 2, "backend_fd");
-    lua_call(L, 0, 1);
-    return 2;
-}
-
 int api_turn(struct api *api, int *descriptor)
 {
     struct vm *vm = api->vm;
     int wait_ms = *descriptor = -1;
     if (vm == NULL || !vm->has_luv) return wait_ms;
-    lua_pushcfunction(vm->L, turn);
+    lua_rawgeti(vm->L, LUA_REGISTRYINDEX, vm->turn);
     vm_enter(vm, api->ports.budget_ms);
     if (lua_pcall(vm->L, 0, 2, 0) == LUA_OK && lua_isinteger(vm->L, -1)) {
         wait_ms = (int)lua_tointeger(vm->L, -2);

@@ -192,12 +192,6 @@ static int load_app(lua_State *L)
 
 /* ---- libraries ---- */
 
-static int is_wait(lua_State *L)
-{
-    lua_pushboolean(L, vm_is_wait(L, 1));
-    return 1;
-}
-
 /* api_interrupt does not know the script's own coroutines, so they always have the hook. */
 static int watch(lua_State *L)
 {
@@ -246,11 +240,12 @@ static void open_libraries(lua_State *L)
     lua_setglobal(L, "null");
     value_name_null(L);
     library_push(L, "moonclave/api/prelude.lua");
-    lua_pushcfunction(L, is_wait);
+    lua_pushlightuserdata(L, (void *)(uintptr_t)&wait_value);
     lua_pushcfunction(L, exchange_unpark);
     luaL_getsubtable(L, LUA_REGISTRYINDEX, PARKED);
     lua_pushcfunction(L, watch);
-    lua_call(L, 4, 0);
+    lua_call(L, 4, 1);
+    vm_of(L)->turn = luaL_ref(L, LUA_REGISTRYINDEX);
     request_open(L);
     luaL_requiref(L, "moonclave.cluster", cluster_open, 0);
     luaL_requiref(L, "moonclave.http", http_client_open, 0);

@@ -71,6 +71,12 @@ static void import_table(lua_State *L, int from, int depth, bool read_only)
     }
     lua_settop(L, from + 1);
     if (listed == count) return;
+    if (count == 1) { /* A single key, as in { ok = "OK" }, needs no order, and so may have any type. */
+        lua_pushnil(L);
+        lua_next(L, from);
+        import_field(L, from + 1, depth, read_only);
+        return;
+    }
     sandbox_push_keys(L, from);
     for (lua_Integer i = 1; i <= count; i++) {
         lua_rawgeti(L, from + 2, i);

@@ -126,8 +126,13 @@ static int variant(lua_State *L)
 
 /* ---- arithmetic on strings and tables, and every `%` ---- */
 
-static int operate(lua_State *L, int operation, const char *event)
+static const char *const events[] = {"__mod", "__add", "__sub", "__mul", "__div", "__pow", "__unm", NULL};
+static const int operations[] = {LUA_OPMOD, LUA_OPADD, LUA_OPSUB, LUA_OPMUL, LUA_OPDIV, LUA_OPPOW, LUA_OPUNM};
+
+static int operate(lua_State *L)
 {
+    int operation = operations[variant(L)];
+    const char *event = events[variant(L)];
     double x, y;
     bool has_first = lua51_to_number(L, 1, &x);
     if (has_first && lua51_to_number(L, 2, &y)) {
@@ -145,44 +150,10 @@ static int operate(lua_State *L, int operation, const char *event)
     return 1;
 }
 
-static int on_add(lua_State *L)
-{
-    return operate(L, LUA_OPADD, "__add");
-}
-static int on_subtract(lua_State *L)
-{
-    return operate(L, LUA_OPSUB, "__sub");
-}
-static int on_multiply(lua_State *L)
-{
-    return operate(L, LUA_OPMUL, "__mul");
-}
-static int on_divide(lua_State *L)
-{
-    return operate(L, LUA_OPDIV, "__div");
-}
-static int on_modulo(lua_State *L)
-{
-    return operate(L, LUA_OPMOD, "__mod");
-}
-static int on_power(lua_State *L)
-{
-    return operate(L, LUA_OPPOW, "__pow");
-}
-static int on_negate(lua_State *L)
-{
-    return operate(L, LUA_OPUNM, "__unm");
-}
-
+/* Numbers get only __mod. Without the others, an error is Lua's own, which names the variable. */
 void lua51_arithmetic(lua_State *L)
 {
-    static const luaL_Reg events[] = {
-        {"__add", on_add},   {"__sub", on_subtract}, {"__mul", on_multiply}, {"__div", on_divide},
-        {"__pow", on_power}, {"__unm", on_negate},   {NULL, NULL},
-    };
-    lua_pushcfunction(L, on_modulo);
-    lua_setfield(L, -2, "__mod");
-    if (lua_type(L, -2) != LUA_TNUMBER) luaL_setfuncs(L, events, 0); /* else Lua's own error names the variable */
+    add_variants(L, operate, lua_type(L, -2) == LUA_TNUMBER ? (const char *const[]){events[0], NULL} : events);
 }
 
 /* ---- math ---- */

@@ -126,7 +126,7 @@ end
 -- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), then tries the commands in `log`. Returns {
 -- had_app, from, to, took_ms, logged }. If the cluster would refuse the version, the result also has `refused` and
 -- `traceback`. Otherwise it has `before` and `after` (the names that each version serves), `changes` (between the
--- states, as in src/bindings/common/changes.h), `bytes_before`, `bytes_after` and `commands`.
+-- states, as in src/bindings/common/changes.c), `bytes_before`, `bytes_after` and `commands`.
 function M.run(reader, about, bundle, log)
   local app, trial = reader:system(), { bytes_before = 0, bytes_after = 0 }
   local old, new = fsm.new(about.settings), fsm.new(about.settings)

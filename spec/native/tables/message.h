@@ -1,15 +1,16 @@
 /* Messages between cores as Lua tables, both ways, by the rows of raft/types.c. */
-#ifndef MOONCLAVE_NATIVE_MESSAGE_TABLE_H
-#define MOONCLAVE_NATIVE_MESSAGE_TABLE_H
+#ifndef MOONCLAVE_NATIVE_TABLES_MESSAGE_H
+#define MOONCLAVE_NATIVE_TABLES_MESSAGE_H
 
 #include "bindings/common/fields.h"
-#include "native/entry_table.h"
-#include "native/snapshot_table.h"
+#include "native/tables/entry.h"
+#include "native/tables/snapshot.h"
 #include "raft/types.h"
 
 #include <string.h>
 
-/* The entries of the field, in a userdata left on the stack; their payloads are the tables'. */
+/* Reads the entries of the field into a userdata that stays on the stack. Their payloads are borrowed from the tables.
+ */
 static inline struct raft_entry *check_entries(lua_State *L, int table, const char *name, size_t *count)
 {
     *count = 0;
@@ -35,7 +36,7 @@ static inline void push_entries(lua_State *L, const struct raft_entry *entries, 
     lua_setfield(L, -2, "entries");
 }
 
-/* A checksum that is not given is made; so is `last`, from the meta's size. */
+/* Computes the checksum unless it is given, and likewise `last`, from the meta's size. */
 static inline void check_install(lua_State *L, int table, struct raft_install_snapshot *install)
 {
     lua_getfield(L, table, "meta");
@@ -47,7 +48,7 @@ static inline void check_install(lua_State *L, int table, struct raft_install_sn
     lua_pop(L, 3);
 }
 
-/* Into a message that has its type; entries live in a userdata left on the stack. */
+/* Reads a table into a message whose type is set. The entries are in a userdata that stays on the stack. */
 static inline void check_message(lua_State *L, int table, struct raft_message *message)
 {
     check_fields(L, table, raft_message_fields(message->type), message);
@@ -56,7 +57,7 @@ static inline void check_message(lua_State *L, int table, struct raft_message *m
     if (message->type == RAFT_INSTALL_SNAPSHOT) check_install(L, table, &message->install_snapshot);
 }
 
-/* Into the table on the top. */
+/* Sets the message's fields in the table on top of the stack. */
 static inline void push_message(lua_State *L, const struct raft_message *message)
 {
     set_text(L, "type", raft_message_name(message->type));

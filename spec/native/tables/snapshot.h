@@ -1,6 +1,6 @@
 /* Snapshots' metas as Lua tables, for the modules that show them. Fields have their names in raft/types.h. */
-#ifndef MOONCLAVE_NATIVE_SNAPSHOT_TABLE_H
-#define MOONCLAVE_NATIVE_SNAPSHOT_TABLE_H
+#ifndef MOONCLAVE_NATIVE_TABLES_SNAPSHOT_H
+#define MOONCLAVE_NATIVE_TABLES_SNAPSHOT_H
 
 #include "bindings/common/fields.h"
 #include "raft/snapshot_meta.h"

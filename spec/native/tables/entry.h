@@ -1,6 +1,6 @@
 /* Entries as Lua tables, for the modules that show entries. */
-#ifndef MOONCLAVE_NATIVE_ENTRY_TABLE_H
-#define MOONCLAVE_NATIVE_ENTRY_TABLE_H
+#ifndef MOONCLAVE_NATIVE_TABLES_ENTRY_H
+#define MOONCLAVE_NATIVE_TABLES_ENTRY_H
 
 #include "bindings/common/fields.h"
 #include "raft/entry.h"

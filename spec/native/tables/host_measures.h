@@ -1,8 +1,8 @@
 /*
  * What a host measures of itself (host_load, host_timings), as tables for the specs. Only host.c includes it.
  */
-#ifndef MOONCLAVE_NATIVE_HOST_MEASURES_H
-#define MOONCLAVE_NATIVE_HOST_MEASURES_H
+#ifndef MOONCLAVE_NATIVE_TABLES_HOST_MEASURES_H
+#define MOONCLAVE_NATIVE_TABLES_HOST_MEASURES_H
 
 #include "host/host.h"
 #include "bindings/common/fields.h"

@@ -1,6 +1,6 @@
 /* A core's status as a Lua table, for native.core: names and units are those of raft/raft.h. */
-#ifndef MOONCLAVE_NATIVE_CORE_STATUS_H
-#define MOONCLAVE_NATIVE_CORE_STATUS_H
+#ifndef MOONCLAVE_NATIVE_TABLES_CORE_STATUS_H
+#define MOONCLAVE_NATIVE_TABLES_CORE_STATUS_H
 
 #include "bindings/common/fields.h"
 #include "raft/raft.h"
@@ -17,8 +17,8 @@ static inline void push_members(lua_State *L, const struct raft_configuration *c
     lua_setfield(L, -2, name);
 }
 
-/* {voters = {id}, learners = {id}, leaving = {id}, outgoing = {id}, addresses = {id = first}}: what the
- * specs ask of one. */
+/* Pushes a configuration as {voters = {id}, learners = {id}, leaving = {id}, outgoing = {id},
+ * addresses = {id = first}}. */
 static inline void push_configuration(lua_State *L, const struct raft_configuration *configuration)
 {
     lua_createtable(L, 0, 6);
