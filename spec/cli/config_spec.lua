@@ -86,7 +86,8 @@ describe("moonclave config", function()
     assert.is_nil(changed:find("clients_max", 1, true))
     local all = json(done(c, "n1", "list", "--json"))
     assert.are.equal("n1", all.id)
-    assert.are.same({ "cluster", "node" }, { all.settings.session_window.scope, all.settings.waiting_requests_max.scope })
+    assert.are.same({ "cluster", "node" },
+      { all.settings.session_window.scope, all.settings.waiting_requests_max.scope })
 
     -- the cluster's, by a node that follows or leads, as the case may be
     local told = done(c, "n3", "set", "command_steps_max=1000000", "command-memory-max=64MiB")
@@ -114,7 +115,8 @@ describe("moonclave config", function()
     -- refused: a line, nothing done
     local before = done(c, "n1", "list", "--json")
     for words, part in pairs { ["comand_steps_max=5"] = "did you mean command_steps_max?",
-      ["heartbeat_ms=50"] = "start with --heartbeat-ms=50", ["waiting_requests_max=5k"] = 'waiting_requests_max is "5k"',
+      ["heartbeat_ms=50"] = "start with --heartbeat-ms=50",
+      ["waiting_requests_max=5k"] = 'waiting_requests_max is "5k"',
       ["command_memory_max=1MiB"] = "it must be at least 16777216", ["idempotency_timeout_ms=1h"] = "can only grow",
       ["request_timeout_ms=9min,session_timeout_ms=1min"] = "one after the other" } do
       local list = { "set" }

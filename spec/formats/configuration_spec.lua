@@ -14,7 +14,7 @@ local function server(id, role, more)
     addresses = { { kind = "node", host = "h", port = 5001 } } }, more)
 end
 
-local function configuration(...) return { previous = 0, servers = { ... }, outgoing = {} } end
+local function of_servers(...) return { previous = 0, servers = { ... }, outgoing = {} } end
 
 local empty = { previous = 0, servers = {}, outgoing = {} }
 
@@ -278,15 +278,15 @@ end)
 describe("a configuration", function()
   it("holds an id of the greatest length, and none longer", function()
     local longest = ("i"):rep(ID_MAX)
-    local bytes = formats.configuration_encode(configuration(server(longest)))
-    assert.equal(longest, formats.configuration_decode(bytes).servers[1].id)
+    local encoded = formats.configuration_encode(of_servers(server(longest)))
+    assert.equal(longest, formats.configuration_decode(encoded).servers[1].id)
     assert.truthy(formats.configuration_make { { id = longest, address = "h:1" } })
     assert.is_nil((formats.configuration_make { { id = longest .. "i", address = "h:1" } }))
   end)
 
   it("holds no id longer than that, however long", function()
     for _, size in ipairs { ID_MAX + 1, ID_MAX + 2, 300, 5000 } do
-      local map = base.unpack(formats.configuration_encode(configuration(server "n1")))
+      local map = base.unpack(formats.configuration_encode(of_servers(server "n1")))
       map.servers[1].id = ("i"):rep(size)
       assert.is_nil((formats.configuration_decode(base.pack(map))))
       map.servers[1].id, map.outgoing = "n1", { ("i"):rep(size) }
@@ -295,14 +295,14 @@ describe("a configuration", function()
   end)
 
   it("names nobody twice among its outgoing voters, and no label twice", function()
-    local map = base.unpack(formats.configuration_encode(configuration(server "n1")))
+    local map = base.unpack(formats.configuration_encode(of_servers(server "n1")))
     map.outgoing = { "n1", "n1" }
     local decoded, code, text = formats.configuration_decode(base.pack(map))
     assert.same({ nil, "corrupt" }, { decoded, code })
     assert.truthy(text:find("outgoing ids are not in order", 1, true))
     local labelled = server("n1", VOTER, { labels = { { "ra", "1" }, { "rb", "2" } } })
-    local bytes = formats.configuration_encode(configuration(labelled))
-    local twice, count = bytes:gsub("\xA2rb", "\xA2ra")
+    local encoded = formats.configuration_encode(of_servers(labelled))
+    local twice, count = encoded:gsub("\xA2rb", "\xA2ra")
     assert.equal(1, count)
     decoded, code = formats.configuration_decode(twice)
     assert.same({ nil, "corrupt" }, { decoded, code })
@@ -310,9 +310,9 @@ describe("a configuration", function()
 end)
 
 describe("a configuration's parts", function()
-  local plain = formats.configuration_encode(configuration(server "n1"))
-  local function refusal(bytes)
-    local decoded, code, text = formats.configuration_decode(bytes)
+  local plain = formats.configuration_encode(of_servers(server "n1"))
+  local function decode_error(encoded)
+    local decoded, code, text = formats.configuration_decode(encoded)
     assert.is_nil(decoded)
     return code .. ": " .. text
   end
@@ -335,18 +335,18 @@ describe("a configuration's parts", function()
     local joint = formats.configuration_encode { previous = 0, servers = { server "n1" }, outgoing = { "n1" } }
     for _, key in ipairs { "outgoing", "servers" } do
       local twice = "\x85" .. joint:sub(2) .. base.pack(key) .. "\x91" .. base.pack "n1"
-      assert.matches("corrupt: configuration: " .. key .. " is not a list", refusal(twice), 1, true)
+      assert.matches("corrupt: configuration: " .. key .. " is not a list", decode_error(twice), 1, true)
     end
     for key, what in pairs { addresses = "addresses is not a list", labels = "labels is not a map" } do
       local value = key == "labels" and base.pack { a = "b" } or base.pack { { "node", "h", 1 } }
-      assert.matches(what, refusal(of_fields { { "id", base.pack "n1" }, { key, value }, { key, value } }), 1, true)
+      assert.matches(what, decode_error(of_fields { { "id", base.pack "n1" }, { key, value }, { key, value } }), 1, true)
     end
   end)
 
   it("have names that are text", function()
-    assert.matches("a key is not a string", refusal("\x85\5\5" .. plain:sub(2)), 1, true)
+    assert.matches("a key is not a string", decode_error("\x85\5\5" .. plain:sub(2)), 1, true)
     assert.matches("a server's key is not a string",
-      refusal(of_fields { { "id", base.pack "n1" }, { 5, "\5" } }), 1, true)
+      decode_error(of_fields { { "id", base.pack "n1" }, { 5, "\5" } }), 1, true)
     for size = 1, #plain - 1 do assert.is_nil((formats.configuration_decode(plain:sub(1, size))), size) end
   end)
 
@@ -354,15 +354,15 @@ describe("a configuration's parts", function()
     for key, what in pairs { addresses = "addresses is not a list", labels = "labels is not a map",
       id = "an id is not valid", incarnation = "an incarnation is not a number",
       priority = "a priority is not a number", role = "a role is not a number" } do
-      assert.matches(what, refusal(fields { [key] = key == "id" and "\5" or base.pack "x" }), 1, true)
-      assert.matches(what, refusal(fields { [key] = "\xC0" }), 1, true)
+      assert.matches(what, decode_error(fields { [key] = key == "id" and "\5" or base.pack "x" }), 1, true)
+      assert.matches(what, decode_error(fields { [key] = "\xC0" }), 1, true)
     end
     for _, address in ipairs { { 5 }, { { 5, "h", 1 } }, { { "node", 5, 1 } }, { { "node", "h", "1" } }, { "node" },
       { { "node", "h" } }, { { "node", "h", 1, 2 } } } do
-      local text = refusal(fields { addresses = base.pack(address) })
+      local text = decode_error(fields { addresses = base.pack(address) })
       assert.matches("an address is not [kind, host, port]", text, 1, true)
     end
-    assert.matches("previous is not an index", refusal((plain:gsub("previous%z", "previous\xC0"))), 1, true)
+    assert.matches("previous is not an index", decode_error((plain:gsub("previous%z", "previous\xC0"))), 1, true)
   end)
 end)
 
@@ -514,7 +514,7 @@ describe("majorities", function()
   end)
 
   it("are of voters, wherever learners stand among them", function()
-    local mixed = configuration(server("a", LEARNER), server "b", server("c", LEARNER), server "d", server "e",
+    local mixed = of_servers(server("a", LEARNER), server "b", server("c", LEARNER), server "d", server "e",
       server("f", LEARNER))
     local reached = { a = 9, b = 1, c = 9, d = 2, e = 3, f = 9 }
     assert.equal(2, formats.quorum_index(mixed, reached))

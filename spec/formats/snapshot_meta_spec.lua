@@ -8,7 +8,7 @@ local hex, unhex = bytes.hex, bytes.unhex
 local meta = { index = 1000, term = 7, chain = 0x1122334455667788, system_hash = -2,
   state_hash = 0x0102030405060708, size = 123456789, configuration_index = 900, configuration = "CONFIG" }
 
-local blank = { index = 0, term = 0, chain = 0, system_hash = 0, state_hash = 0, size = 0,
+local empty = { index = 0, term = 0, chain = 0, system_hash = 0, state_hash = 0, size = 0,
   configuration_index = 0, configuration = "" }
 
 -- format level, zero | index | term | chain | system | state | size | configuration's index | its size, zero |
@@ -20,8 +20,8 @@ describe("a snapshot meta's bytes", function()
   it("are frozen, and come back as they went", function()
     assert.equal(hex(unhex(META)), hex(formats.meta_encode(meta)))
     assert.same(meta, formats.meta_decode(unhex(META)))
-    assert.same(blank, formats.meta_decode(formats.meta_encode(blank)))
-    assert.equal(80, #formats.meta_encode(blank))
+    assert.same(empty, formats.meta_decode(formats.meta_encode(empty)))
+    assert.equal(80, #formats.meta_encode(empty))
   end)
 
   it("are what the page in snapshot_meta.h says", function()

@@ -1,4 +1,4 @@
--- Strangers at the door: bytes that are not a request, requests that are too much, clients that do nothing. Each
+-- Bad clients: bytes that are not a request, requests that are too much, clients that do nothing. Each
 -- gets one clear answer or a closed connection, and the node lives on.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
@@ -274,8 +274,8 @@ describe("the HTTP port", function()
   end)
 end)
 
-describe("a node whose clients hold all places", function()
-  -- Idle ones, as many as it may have; strangers that say nothing at its door; and some that begin like a node.
+describe("a node that has reached clients_max", function()
+  -- Idle ones, as many as it may have; some that send nothing; and some that begin like a node.
   local function crowded(body)
     alone({ "--clients-max=4" }, function(c, node)
       local holders, strangers = {}, {}

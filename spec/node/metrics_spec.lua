@@ -193,7 +193,7 @@ describe("the metrics", function()
     end
   end)
 
-  cluster.it("are there for a blank node that waits for the others, too", function()
+  cluster.it("are there for an uninitialized node that waits for the others, too", function()
     local c <close> = cluster.new()
     c:launch "n1"
     local families, order

@@ -22,7 +22,7 @@ describe("start refuses", function()
     { "an unknown flag, and names the nearest", 2,
       { "--election-timout-ms=5" }, { "timout", "--election-timeout-ms" } },
     { "a missing id", 2, { app, "--addr=127.0.0.1:1" }, { "--id" } },
-    { "an id with a blank", 2, { app, "--id=a b", "--addr=127.0.0.1:1" }, { "a b", "letters" } },
+    { "an id with a space", 2, { app, "--id=a b", "--addr=127.0.0.1:1" }, { "a b", "letters" } },
     { "an address without a port", 2, { app, "--id=n1", "--addr=localhost" }, { "--addr", "HOST:PORT" } },
     { "a heartbeat too slow for the election timeout", 2,
       { app, "--id=n1", "--addr=127.0.0.1:1", "--heartbeat-ms=900" }, { "heartbeat_ms", "third" } },

@@ -14,7 +14,7 @@ describe("a node told to stop", function()
     end
   end)
 
-  cluster.it("ends while it still waits for the others of a blank cluster", function()
+  cluster.it("ends while it still waits for the others of an uninitialized cluster", function()
     local c <close> = cluster.new()
     c:launch "n1"
     cluster.eventually("it is up", function() return c:http("n1", "GET", "/healthz") end)

@@ -182,7 +182,7 @@ describe("a node's threads", function()
       assert.are.equal(bytes, (read_all(t, 5000, 1 << 20)))
       assert(t:restart())
       assert.are.same({ 5000, 5000, 5010 }, { t:durable().snapshot.index, t:durable().base, t:durable().last_index })
-      wait_for(t, "the former log is removed", function(c) return c.trimmed == 0 or c.trimmed == 100 end)
+      wait_for(t, "the previous log is removed", function(c) return c.trimmed == 0 or c.trimmed == 100 end)
     end)
   end)
 
@@ -259,7 +259,7 @@ describe("a node's threads on a disk that is full", function()
       call = call + 1
       local t <close> = open("/data", call)
       local last, chain = append(t, 10, 100)
-      for _ = 1, 10 do -- more often than there are places for snapshots
+      for _ = 1, 10 do -- more often than there are slots for snapshots
         local before = t:calls()
         t:fail("full", call)
         local report = take(t, last, chain, 150000, 30000)
@@ -287,7 +287,7 @@ describe("a node's threads on a disk that is full", function()
     repeat
       call = call + 1
       local t <close> = open("/data", call)
-      local size = 200000 -- nothing in the log: else the disk thread would remove it at the same time
+      local size = 200000 -- nothing in the log: else the log thread would remove it at the same time
       local meta, bytes = meta_of(500, 3, size), bytes_of(500, size)
       local function ask_or_again(job)
         local report = ask(t, job)

@@ -1,4 +1,4 @@
--- What an app's clients meet, through every door: its own errors, numbers and packed bodies, limits, routes beside the
+-- What an app's clients meet, over every protocol: its own errors, numbers and packed bodies, limits, routes beside the
 -- node's own, and mistakes that nobody may pass over in silence.
 local cluster = require "support.cluster"
 local expect = require "support.expect"

@@ -66,8 +66,8 @@ describe("timers in a cluster", function()
   cluster.it("can be skipped when one of them kills the node", function()
     local c <close> = cluster.started { nodes = 1, app = APP, flags = { "--command-steps-max=100000000000" } }
     cluster.spawn(function() c:http("n1", "POST", "/v1/command/doom", "{}") end)
-    for life = 1, 2 do
-      cluster.eventually("it burns", function() return select(2, c:log("n1"):gsub("burns", "")) == life end)
+    for run = 1, 2 do
+      cluster.eventually("it burns", function() return select(2, c:log("n1"):gsub("burns", "")) == run end)
       c:kill "n1"
       c:launch "n1"
     end

@@ -82,8 +82,8 @@ describe("what clients saw while nodes were killed and stopped", function()
       local counts = { ok = 0, failed = 0, unknown = 0 }
       for _, op in ipairs(history) do counts[op.outcome] = counts[op.outcome] + 1 end
       assert.is_true(counts.ok >= 400, "only " .. counts.ok .. " operations succeeded")
-      local verdict, explanation = linearizable.check(history)
-      assert.is_true(verdict, tostring(explanation))
+      local result, explanation = linearizable.check(history)
+      assert.is_true(result, tostring(explanation))
       -- Every node holds the same in the end.
       for _, key in ipairs(KEYS) do
         local seen = {}

@@ -1,4 +1,5 @@
--- One verdict on every node, on real processes. spec/script/sandbox/determinism_spec.lua sweeps all limits in one process.
+-- A command that reaches a limit has the same result on every node.
+-- spec/script/sandbox/determinism_spec.lua sweeps all limits in one process.
 local cluster = require "support.cluster"
 
 local APP = [[

@@ -34,7 +34,7 @@ describe("a cluster of real processes", function()
     end)
   end)
 
-  cluster.it("keeps to the first of two processes with the data of one node, and says once who else is in a place",
+  cluster.it("keeps to the first of two processes with the data of one node, and says once who else is at an address",
       function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     c:stop("n3")

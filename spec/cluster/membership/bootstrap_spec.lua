@@ -31,7 +31,7 @@ describe("the seed's three command lines", function()
   end)
 end)
 
-describe("a blank cluster", function()
+describe("an uninitialized cluster", function()
   cluster.it("waits until every listed peer has answered", function()
     local c <close> = cluster.new()
     c:launch("n1", "n2")

@@ -63,8 +63,8 @@ local function under_load(c, change)
   local done = 0
   for _, op in ipairs(history) do if op.outcome == "ok" then done = done + 1 end end
   assert.is_true(done > 100, "only " .. done .. " operations succeeded")
-  local verdict, explanation = linearizable.check(history)
-  assert.is_true(verdict, tostring(explanation))
+  local result, explanation = linearizable.check(history)
+  assert.is_true(result, tostring(explanation))
 end
 
 describe("a cluster of real processes", function()

@@ -71,11 +71,11 @@ describe("a client whose cluster advertises the address of another one", functio
     assert.equal("bad_request", select(2, client:call("cluster/expect", { "b" })).code)
   end)
 
-  cluster.it("leaves no request with a blank node, which may yet join another cluster", function()
-    local blank <close> = cluster.new { nodes = 2 }
-    blank:launch "n1"
+  cluster.it("leaves no request with an uninitialized node, which may yet join another cluster", function()
+    local uninitialized <close> = cluster.new { nodes = 2 }
+    uninitialized:launch "n1"
     local client <close> = assert(moonclave.connect { addresses = { b:address "n1" } })
-    local there = { address = blank:address "n1" }
+    local there = { address = uninitialized:address "n1" }
     cluster.eventually("it tells its status", function() return client:status(there) end)
     local _, err = client:call("command/put", { { key = "early", value = "v" } }, there)
     assert.matches("does not belong to a cluster yet", err.message)

@@ -70,7 +70,7 @@ local function with_app(fields, body, nodes)
 end
 
 describe("an app", function()
-  it("asks more of single commands and queries, at every door", function()
+  it("asks more of single commands and queries, over every protocol", function()
     with_app("", function(c, ask, token)
       assert.equal(200, (ask("write", "POST", "/v1/command/put", '{"value":1}')))
       for _, path in ipairs { "/v1/command/wipe", "/v1/command/%77ipe" } do
@@ -247,7 +247,7 @@ describe("a stranger", function()
     with_app("", function(c, ask)
       local node, sockets = c.nodes.n1, {}
       assert.equal(200, (ask("admin", "PATCH", "/v1/config", '{"clients_max":200}')))
-      for i = 1, 600 do -- at the door, idle, and being closed
+      for i = 1, 600 do -- unidentified, idle, and being closed
         sockets[i] = connect(i <= 200 and node.port or node.http_port)
         if i > 300 then exchange(sockets[i], "GET /healthz HTTP/1.0\r\n\r\n") end
       end

@@ -11,7 +11,7 @@ local function certify(folder, name)
 end
 
 describe("a node without a secret", function()
-  local c, place
+  local c, base_url
 
   -- The status that curl gets, and all it printed.
   local function curl(path, ...)
@@ -20,7 +20,7 @@ describe("a node without a secret", function()
       arguments[#arguments + 1] = header:find "^%-" and header or "-H"
       if not header:find "^%-" then arguments[#arguments + 1] = header end
     end
-    arguments[#arguments + 1] = place .. path
+    arguments[#arguments + 1] = base_url .. path
     local _, text = cluster.execute("/usr/bin/env", { "curl", table.unpack(arguments) })
     return text:match "(%d*)$", text
   end
@@ -34,7 +34,7 @@ describe("a node without a secret", function()
         c.folder)
       c.flags = { "--tls-cert=" .. c.folder .. "/now.pem", "--tls-key=" .. c.folder .. "/now.key",
         "--http-origins=https://shop.example,http://localhost:3000", "--insecure", "--log-level=debug" }
-      place = "https://127.0.0.1:" .. c.nodes.n1.http_port
+      base_url = "https://127.0.0.1:" .. c.nodes.n1.http_port
       c:launch()
       cluster.eventually("n1 is ready", function() return curl "/readyz" == "200", c:log "n1" end)
     end)
@@ -44,15 +44,15 @@ describe("a node without a secret", function()
   end)
 
   cluster.it("serves curl, its own pages and links to it", function()
-    local own = place:match "//(.*)"
+    local own = base_url:match "//(.*)"
     for _, headers in ipairs {
-      {}, { "Host: localhost:1234" }, { "Host: " .. own, "Origin: " .. place, "Sec-Fetch-Site: same-origin" },
+      {}, { "Host: localhost:1234" }, { "Host: " .. own, "Origin: " .. base_url, "Sec-Fetch-Site: same-origin" },
       { "Sec-Fetch-Site: none", "Sec-Fetch-Mode: navigate" },
       { "Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: navigate" },
     } do
       assert.are.equal("200", (curl("/v1/status", table.unpack(headers))), table.concat(headers, ", "))
     end
-    assert.are.equal("200", (curl("/kv/a", "-XPUT", "-d1", "Origin: " .. place)))
+    assert.are.equal("200", (curl("/kv/a", "-XPUT", "-d1", "Origin: " .. base_url)))
   end)
 
   cluster.it("refuses web pages of other sites", function()
@@ -70,7 +70,7 @@ describe("a node without a secret", function()
     end
     assert.are.equal("403", (curl("/v1/command/put", "-XPOST", "-d{}", "Sec-Fetch-Site: cross-site",
       "Sec-Fetch-Mode: navigate")))
-    assert.are.equal("400", (curl("/v1/status", "Origin: " .. place, "Origin: null")))
+    assert.are.equal("400", (curl("/v1/status", "Origin: " .. base_url, "Origin: null")))
     assert.matches("is not a name of this node", select(2, curl("/v1/status", "Host: evil.example")))
   end)
 

@@ -12,8 +12,8 @@ local FOREVER = 4102444800
 local ROLES = { "read", "write", "operate", "admin" }
 local RANK = { anybody = 0, read = 1, write = 2, operate = 3, admin = 4 }
 
--- Each row of src/server/operations.c: the role, the RPC method, HTTP's verbs and path. `name` follows where they end in
--- "/": none of them does any harm where the role is enough.
+-- Each row of src/server/operations.c: the role, the RPC method, HTTP's verbs and path. `name` follows where they
+-- end in "/": none of them does any harm where the role is enough.
 local OPERATIONS = {
   { "write", "command/", "POST", "/v1/command/", name = "none" },
   { "read", "query/", "GET, HEAD, POST", "/v1/query/", name = "none" },
@@ -127,8 +127,8 @@ local seen = {}
 local function denied(name)
   local count = 0
   repeat
-    local place = { after = seen[name] or 0, types = { "denied" } }
-    local events = ask(name, token "read", { { "events", { place } } })[1][2].events
+    local options = { after = seen[name] or 0, types = { "denied" } }
+    local events = ask(name, token "read", { { "events", { options } } })[1][2].events
     if events[1] then seen[name] = events[#events].id end
     count = count + #events
   until not events[1]
@@ -208,10 +208,10 @@ describe("a cluster with a secret", function()
 
   cluster.it("holds them over HTTP", function()
     local function check(role, row, verb)
-      local place, what = row[4] .. (row.name or ""), ("%s: %s %s"):format(role, verb, row[4])
+      local target, what = row[4] .. (row.name or ""), ("%s: %s %s"):format(role, verb, row[4])
       local may = RANK[role] >= RANK[row[1]]
       if may and row[4] == "/v1/events" then return end -- does not end
-      local answer = c:http("n1", verb, place, row.body,
+      local answer = c:http("n1", verb, target, row.body,
         role == "anybody" and { headers = {} } or bearer(token(role)))
       assert.is_truthy(answer, what)
       local status = role == "anybody" and 401 or 403
@@ -387,12 +387,12 @@ describe("somebody without the secret", function()
       assert.are.equal(403, line:request("POST", "/v1/admin/deploy", "{}", bearer(token "operate")).status)
     end
     line:close()
-    for _, place in ipairs { "/v1/admin/%64eploy", "/v1/admin//deploy", "/v1//admin/deploy", "//v1/admin/deploy",
+    for _, target in ipairs { "/v1/admin/%64eploy", "/v1/admin//deploy", "/v1//admin/deploy", "//v1/admin/deploy",
       "/v1/%61dmin/deploy", "/v1/admin/deploy/", "/v1/admin/./deploy", "/v1/admin/x/../deploy", "/v1/admin/DEPLOY",
       "/v1/admin/deploy%00", "/v1/admin/deploy?x=1", "http://x/v1/admin/deploy" } do
-      local answer = c:http("n1", "POST", place, "{}", bearer(token "operate"))
-      assert.is_true(answer.status >= 400 and answer.status < 500, place .. " " .. answer.status)
-      assert.is_falsy(answer.body:find "bundle", place .. answer.body)
+      local answer = c:http("n1", "POST", target, "{}", bearer(token "operate"))
+      assert.is_true(answer.status >= 400 and answer.status < 500, target .. " " .. answer.status)
+      assert.is_falsy(answer.body:find "bundle", target .. answer.body)
     end
     -- Two of them in one request, or a request in another one's body.
     local two = "GET /v1/status HTTP/1.1\r\nhost: x\r\nconnection: close\r\nauthorization: Bearer %s\r\n" ..
@@ -472,9 +472,9 @@ describe("with the secret", function()
   end)
 
   cluster.it("curl works with a token, and what watches the node", function()
-    local function curl(place)
+    local function curl(target)
       return cluster.execute("/usr/bin/env", { "curl", "-sS", "--fail-with-body", "--max-time", "10", "-H",
-        "authorization: bearer " .. token "read", ("http://127.0.0.1:%d%s"):format(c.nodes.n1.http_port, place) })
+        "authorization: bearer " .. token "read", ("http://127.0.0.1:%d%s"):format(c.nodes.n1.http_port, target) })
     end
     assert.are.equal(0, (curl "/v1/status"))
     assert.matches("moonclave_", select(2, curl "/metrics"))
@@ -506,7 +506,7 @@ describe("strangers", function()
     assert.is_true(denied "n1" < 10000)
   end)
 
-  cluster.it("who hold all places of a node keep out nobody", function()
+  cluster.it("who use up clients_max keep out nobody", function()
     local function limit(value)
       assert.are.equal(0, (cluster.execute(cluster.program, { "config", "set", "clients_max=" .. value,
         "--addr=" .. address "n2", "--secret-file=" .. secrets })))

@@ -136,7 +136,7 @@ describe("a majority that is lost for good", function()
   end)
 end)
 
-describe("an entry that every life dies of", function()
+describe("an entry that crashes every process", function()
   local APP = [[
     return {
       init = function() return { done = 0 } end,
@@ -161,10 +161,10 @@ describe("an entry that every life dies of", function()
       local bytes = cluster.read_file(page)
       return #bytes == 4096 and string.unpack("<I8", bytes, 9) == 4
     end
-    for life = 1, 2 do
+    for start = 1, 2 do
       cluster.eventually("it applies the entry", function()
-        local _, lives = c:log("n1"):gsub("leads in term", "") -- the page may still be the former life's
-        return lives == life and burning()
+        local _, runs = c:log("n1"):gsub("leads in term", "") -- the page may still be the previous run's
+        return runs == start and burning()
       end)
       c:kill "n1"
       c:launch "n1"

@@ -83,7 +83,7 @@ local function append(c, session, text)
 end
 
 describe("fences and revisions", function()
-  cluster.it("go on above all that the former cluster and an earlier restore have given out", function()
+  cluster.it("go on above all that the previous cluster and an earlier restore have given out", function()
     local old <close> = started(1)
     for _ = 1, 2 do -- so that its term is above that of a new cluster
       old:stop "n1"
@@ -128,7 +128,7 @@ describe("fences and revisions", function()
 end)
 
 describe("a session id", function()
-  cluster.it("is given once, by the former cluster, a new one, and two that are restored from one backup", function()
+  cluster.it("is given once, by the previous cluster, a new one, and two that are restored from one backup", function()
     local given = {}
     local function open_some(c)
       for _ = 1, 12 do

@@ -71,8 +71,8 @@ describe("an idle node", function()
     for i = 1, 40 do assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/k", "value-" .. i)).status) end
     cluster.eventually("the mark is synced", function()
       local calls = strace.read(c.folder .. "/n1.strace")
-      local written, place = synced_at(calls, "value-40")
-      for _, call in ipairs(place == "journal" and calls or {}) do
+      local written, file_kind = synced_at(calls, "value-40")
+      for _, call in ipairs(file_kind == "journal" and calls or {}) do
         local of_mark = call.path and call.path:find "/acknowledged$"
         if of_mark and call.name:find "sync$" and call.began >= written then return true end
       end
@@ -95,7 +95,7 @@ describe("a node's ack", function()
     end
     c:stop(table.unpack(c.names))
 
-    local acks, durable, places = 0, {}, { wal = 0, journal = 0 }
+    local acks, durable, file_kinds = 0, {}, { wal = 0, journal = 0 }
     for _, name in ipairs(c.names) do
       local path = c.folder .. "/" .. name .. ".strace"
       cluster.eventually("the record is complete", function()
@@ -104,8 +104,8 @@ describe("a node's ack", function()
       local calls = strace.read(path)
       local frames = frames_of(calls)
       for _, value in ipairs(acknowledged) do
-        local synced, place = synced_at(calls, value.text)
-        if place then places[place] = places[place] + 1 end
+        local synced, file_kind = synced_at(calls, value.text)
+        if file_kind then file_kinds[file_kind] = file_kinds[file_kind] + 1 end
         durable[value] = durable[value] or 0
         if synced then durable[value] = durable[value] + 1 end
         for _, frame in ipairs(frames) do
@@ -119,7 +119,7 @@ describe("a node's ack", function()
         end
       end
     end
-    assert.is_true(places.wal >= 15 and places.journal >= 15, places.wal .. " and " .. places.journal)
+    assert.is_true(file_kinds.wal >= 15 and file_kinds.journal >= 15, file_kinds.wal .. " and " .. file_kinds.journal)
     assert.is_true(acks >= 30, "only " .. acks .. " acks were seen")
     for _, value in ipairs(acknowledged) do
       assert.is_true(durable[value] >= 2, value.index .. " was acknowledged with too few copies synced")

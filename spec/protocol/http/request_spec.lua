@@ -122,13 +122,13 @@ describe("cutting the bytes", function()
 
   it("byte by byte gives the same", function() assert.same(whole, (feed_all(bytes_of(stream)))) end)
 
-  it("in two pieces at every place gives the same", function()
+  it("in two pieces at every offset gives the same", function()
     for cut = 1, #stream - 1 do
       assert.same(whole, (feed_all { stream:sub(1, cut), stream:sub(cut + 1) }), "cut at " .. cut)
     end
   end)
 
-  it("in three pieces at many places gives the same", function()
+  it("in three pieces at many offsets gives the same", function()
     for first = 1, #stream - 2, 7 do
       for second = first + 1, #stream - 1, 5 do
         assert.same(whole, (feed_all { stream:sub(1, first), stream:sub(first + 1, second), stream:sub(second + 1) }))

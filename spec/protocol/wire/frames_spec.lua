@@ -28,12 +28,13 @@ end
 local golden = {
   { "hello", { type = "hello", id = "n1", incarnation = -1, cluster = 0x1122334455667788, address = "127.0.0.1:5001",
     format_level = 1, lua_release = "5.4.4", peers_hash = 7,
-    joining = false, member_until = 12, boot_id = 300, memory_bytes = 5, term = 9, committed = 70000, committed_term = 8,
+    joining = false, member_until = 12, boot_id = 300, memory_bytes = 5, term = 9, committed = 70000,
+    committed_term = 8,
     leads_until = 71000, version = "1.0", configuration = "CONFIG" },
     [[4b000000 40 00 0000 b3f27423b36b9d88
       dc0010a26e31cfffffffffffffffffcf1122334455667788ae3132372e302e302e313a3530303101a5352e342e3407c20ccd012c
       0509ce0001117008ce00011558a3312e30434f4e464947]] },
-  { "hello of a blank node", { type = "hello", id = "n1", incarnation = 1, cluster = 0, address = "[::1]:1",
+  { "hello of an uninitialized node", { type = "hello", id = "n1", incarnation = 1, cluster = 0, address = "[::1]:1",
     format_level = 2, lua_release = "5.4.6", peers_hash = 0, joining = true,
     member_until = 0, boot_id = 1, memory_bytes = 0, term = 0, committed = 0, committed_term = 0,
     leads_until = 0, version = "", configuration = "" },
