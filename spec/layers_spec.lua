@@ -51,7 +51,7 @@ local DOORS = {
   ["jansson.h"] = { "protocol/http/json.c" },
   ["mpfr.h"] = { "script/sandbox/math.c" },
   ["curl/curl.h"] = { "worker/http_client.c" },
-  ["zlib.h"] = { "protocol/http/gzip.c" },
+  ["zlib.h"] = { "protocol/http/parser.c" },
   ["http_parser.h"] = { "protocol/http/parser.c", "protocol/http/response.c" },
   ["llhttp.h"] = { "protocol/http/parser.c" },
 }

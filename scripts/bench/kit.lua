@@ -130,7 +130,7 @@ local function run(load, phase, seconds)
   local over, state = load:run(phase, seconds)
   uv.update_time() -- the load has its own loop
   assert(not state.refused, state.why)
-  assert(not state.foreign, "a server sent something that is not an answer")
+  assert(not state.wrong_protocol, "a server sent something that is not an answer")
   return over, state
 end
 

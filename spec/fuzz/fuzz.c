@@ -72,7 +72,7 @@ static void settle(int connection, struct buffer *answers)
                      workers_report(node->workers).requests > 0;
         bool moved = after.reads + after.writes != before.reads + before.writes || net_has_deferred(node->net);
         quiet = waits || moved ? 0 : quiet + 1;
-        if (waits && !moved) usleep(1); /* for the disk thread, or the worker */
+        if (waits && !moved) usleep(1); /* for the log thread, or the worker */
         for (ssize_t size = after.writes != before.writes; size > 0 && answers != NULL;) {
             uint8_t bytes[16384];
             size = recv(connection, bytes, sizeof bytes, MSG_DONTWAIT);

@@ -205,7 +205,7 @@ static int push_state(lua_State *L, const struct load_state *state)
     set_text(L, "why", state->why);
     set_u64(L, "server", state->server + 1);
     set_boolean(L, "refused", state->refused);
-    set_boolean(L, "foreign", state->foreign);
+    set_boolean(L, "wrong_protocol", state->wrong_protocol);
     set_figures(L, "put", &state->figures[LOAD_PUT]);
     set_figures(L, "get", &state->figures[LOAD_GET]);
     lua_createtable(L, (int)state->error_count, 0);

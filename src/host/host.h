@@ -2,7 +2,7 @@
  * The host is a replica without its I/O. It feeds events into the Raft core and carries out the effects, keeps waiting
  * clients, forwards requests to the leader, applies committed entries, and handles bootstrap, membership and stopping.
  *
- * All I/O goes through struct host_ports, which `node` implements on libuv and a disk thread, and `sim` on a virtual
+ * All I/O goes through struct host_ports, which `node` implements on libuv and a log thread, and `sim` on a virtual
  * world. A port function only notes what is to be done and returns; it never calls back into the host. Completions
  * arrive later, as calls from outside. After any calls the owner calls host_turn once: it proposes all waiting commands
  * in one step, asks for all reads in one round, and applies a slice of entries.

@@ -13,40 +13,31 @@ void net_defer(struct net *net, struct deferred *deferred)
 {
     if (deferred->listed) return;
     deferred->listed = true;
-    deferred->next = NULL;
-    *net->deferred_end = deferred;
-    net->deferred_end = &deferred->next;
+    TAILQ_INSERT_TAIL(&net->deferred, deferred, link);
     net_request_turn(net);
 }
 
 void net_cancel_deferred(struct net *net, struct deferred *deferred)
 {
-    if (!deferred->listed) return;
-    struct deferred **at = &net->deferred;
-    while (*at != deferred) at = &(*at)->next;
-    *at = deferred->next;
-    if (net->deferred_end == &deferred->next) net->deferred_end = at;
+    if (deferred->listed) TAILQ_REMOVE(&net->deferred, deferred, link);
     deferred->listed = false;
 }
 
 bool net_has_deferred(const struct net *net)
 {
-    return net->deferred != NULL;
+    return !TAILQ_EMPTY(&net->deferred);
 }
 
 /* Takes one call at a time from the list, because each may cancel others. */
 bool net_run_deferred(struct net *net)
 {
     struct deferred boundary = {.listed = true};
-    if (net->deferred == NULL) return false;
-    *net->deferred_end = &boundary;
-    net->deferred_end = &boundary.next;
+    if (TAILQ_EMPTY(&net->deferred)) return false;
+    TAILQ_INSERT_TAIL(&net->deferred, &boundary, link);
     for (;;) {
-        struct deferred *deferred = net->deferred;
-        net->deferred = deferred->next;
-        if (net->deferred == NULL) net->deferred_end = &net->deferred;
+        struct deferred *deferred = TAILQ_FIRST(&net->deferred);
+        net_cancel_deferred(net, deferred);
         if (deferred == &boundary) return true;
-        deferred->listed = false;
         deferred->run(deferred->context);
     }
 }

@@ -4,8 +4,6 @@
 
 #include "net/net.h"
 
-#include <sys/queue.h>
-
 #define NET_NAME_MAX     64
 #define NET_SCRATCH_SIZE (256 * 1024)
 
@@ -24,7 +22,7 @@ struct net {
     uv_async_t async;
     TAILQ_HEAD(, net_stream) dirty;     /* streams with something to flush, in the order in which they got it */
     TAILQ_HEAD(, net_stream) finishing; /* oldest first */
-    struct deferred *deferred, **deferred_end;
+    TAILQ_HEAD(, deferred) deferred;
     struct net_counters counters;
     struct net_turn_times turn_times;
     bool again;          /* net_request_turn */

@@ -240,7 +240,7 @@ static void received(void *context)
         struct slice rest = slice_of(bytes.data + taken, bytes.size - taken);
         size = load->options.protocol->scan(&connection->scan, rest, &answer);
         if (size < 0 || (size > 0 && !take_answer(connection, &answer, slice_of(rest.data, (size_t)size), now_ns))) {
-            load->state->foreign = true;
+            load->state->wrong_protocol = true;
             load->state->server = connection->server;
             disconnect(connection, "connection_lost");
             return;
@@ -299,7 +299,7 @@ static void open_connection(struct connection *connection)
 static bool is_over(const struct load *load)
 {
     const struct load_state *state = load->state;
-    return state->refused || state->foreign ||
+    return state->refused || state->wrong_protocol ||
            (load->phase == LOAD_CONNECT && state->connected == load->options.clients) ||
            (load->phase == LOAD_FILL && state->filled == load->options.keys) ||
            (load->phase == LOAD_DRAIN && load->in_flight == 0);

@@ -95,9 +95,9 @@ struct load_state {
         uint64_t count;
     } errors[LOAD_ERRORS_MAX];
     size_t error_count;
-    bool refused, foreign;  /* fatal: no server accepts connections; a server does not speak the protocol */
-    size_t server;          /* the server that caused either */
-    char why[LOAD_WHY_MAX]; /* the last failure while connecting or filling */
+    bool refused, wrong_protocol; /* fatal: no server accepts connections; a server does not speak the protocol */
+    size_t server;                /* the server that caused either */
+    char why[LOAD_WHY_MAX];       /* the last failure while connecting or filling */
 };
 
 struct load;

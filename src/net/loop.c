@@ -66,7 +66,7 @@ struct net *net_new(uv_loop_t *loop, const struct net_hooks *hooks)
     net->loop = loop;
     net->hooks = *hooks;
     TAILQ_INIT(&net->dirty);
-    net->deferred_end = &net->deferred;
+    TAILQ_INIT(&net->deferred);
     TAILQ_INIT(&net->finishing);
     net->scratch = memory_alloc(NET_SCRATCH_SIZE);
     if (!hooks->lean) uv_loop_configure(loop, UV_METRICS_IDLE_TIME); /* costs a system call before each sleep */

@@ -20,6 +20,7 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include <sys/queue.h>
 #include <uv.h>
 
 struct net;
@@ -56,7 +57,7 @@ uint64_t net_turn_ms(const struct net *net); /* monotonic, as of the start of th
 
 /* A call that waits for the end of the turn. It is embedded in its owner. */
 struct deferred {
-    struct deferred *next;
+    TAILQ_ENTRY(deferred) link;
     void (*run)(void *context);
     void *context;
     bool listed;

@@ -20,8 +20,6 @@
 #include "store/store.h"
 #include "worker/pool.h"
 
-#include <sys/queue.h>
-
 /* A deferred call with a copy of some bytes: `run` gets this struct, and frees it. */
 struct deferred_bytes {
     struct deferred deferred;

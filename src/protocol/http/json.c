@@ -17,8 +17,8 @@
 
 static const char bytes_name[] = "$bytes", float_name[] = "$float";
 
-static enum error_code write_json(const json_t *json, bool nulls, struct buffer *out, struct error *error);
-static bool read_value(struct mp_reader *reader, struct buffer *out, int depth);
+static enum error_code pack_value(json_t *json, bool nulls, struct buffer *out, struct error *error);
+static bool print_value(struct mp_reader *reader, struct buffer *out, int depth);
 
 /* ---- text to jansson's tree ---- */
 
@@ -119,7 +119,7 @@ static enum error_code read_json(struct slice json, bool nulls, struct buffer *o
     json_t *tree = load(json, &failure);
     if (!tree) return parse_error(&failure, error);
     size_t size_before = out->size;
-    code = write_json(tree, nulls, out, error);
+    code = pack_value(tree, nulls, out, error);
     if (code) out->size = size_before;
     json_decref(tree);
     return code;
@@ -139,31 +139,18 @@ enum error_code json_to_data(struct slice json, struct buffer *out, struct error
 
 struct member {
     struct slice key;
-    const json_t *value;
+    json_t *value;
 };
 
-static enum error_code write_array(const json_t *json, bool nulls, struct buffer *out, struct error *error)
+static enum error_code pack_array(const json_t *json, bool nulls, struct buffer *out, struct error *error)
 {
     size_t count = json_array_size(json);
     mp_write_array(out, (uint32_t)count);
     for (size_t i = 0; i < count; i++) {
-        enum error_code code = write_json(json_array_get(json, i), nulls, out, error);
+        enum error_code code = pack_value(json_array_get(json, i), nulls, out, error);
         if (code) return code;
     }
     return ERROR_OK;
-}
-
-/* The iterator takes a pointer that is not const, but changes nothing. */
-static size_t gather_members(json_t *json, bool nulls, struct member *members)
-{
-    size_t count = 0;
-    const char *key;
-    json_t *value;
-    json_object_foreach(json, key, value)
-    {
-        if (nulls || !json_is_null(value)) members[count++] = (struct member){slice_text(key), value};
-    }
-    return count;
 }
 
 static int compare_members(const void *a, const void *b)
@@ -171,16 +158,22 @@ static int compare_members(const void *a, const void *b)
     return slice_compare(((const struct member *)a)->key, ((const struct member *)b)->key);
 }
 
-static enum error_code write_object(const json_t *json, bool nulls, struct buffer *out, struct error *error)
+static enum error_code pack_object(json_t *json, bool nulls, struct buffer *out, struct error *error)
 {
     struct member *members = memory_zero(json_object_size(json), sizeof *members);
-    size_t count = gather_members((json_t *)(uintptr_t)json, nulls, members);
+    size_t count = 0;
+    const char *key;
+    json_t *value;
+    json_object_foreach(json, key, value)
+    {
+        if (nulls || !json_is_null(value)) members[count++] = (struct member){slice_text(key), value};
+    }
     if (count > 1) qsort(members, count, sizeof *members, compare_members);
     mp_write_map(out, (uint32_t)count);
     enum error_code code = ERROR_OK;
     for (size_t i = 0; i < count && code == ERROR_OK; i++) {
         mp_write_string(out, members[i].key);
-        code = write_json(members[i].value, nulls, out, error);
+        code = pack_value(members[i].value, nulls, out, error);
     }
     memory_free(members);
     return code;
@@ -193,7 +186,7 @@ static const json_t *tagged_text(const json_t *json, const char *name)
     return json_is_string(text) ? text : NULL;
 }
 
-static enum error_code write_float(const json_t *text, struct buffer *out, struct error *error)
+static enum error_code pack_float(const json_t *text, struct buffer *out, struct error *error)
 {
     struct slice name = slice_of(json_string_value(text), json_string_length(text));
     if (!slice_is_listed(name, "inf, -inf, nan"))
@@ -202,7 +195,7 @@ static enum error_code write_float(const json_t *text, struct buffer *out, struc
     return ERROR_OK;
 }
 
-static enum error_code write_bytes(const json_t *text, struct buffer *out, struct error *error)
+static enum error_code pack_bytes(const json_t *text, struct buffer *out, struct error *error)
 {
     struct buffer bytes = {0};
     enum error_code code = ERROR_OK;
@@ -214,15 +207,15 @@ static enum error_code write_bytes(const json_t *text, struct buffer *out, struc
     return code;
 }
 
-static enum error_code write_json(const json_t *json, bool nulls, struct buffer *out, struct error *error)
+static enum error_code pack_value(json_t *json, bool nulls, struct buffer *out, struct error *error)
 {
     const json_t *text;
     switch (json_typeof(json)) {
     case JSON_OBJECT:
-        if ((text = tagged_text(json, bytes_name))) return write_bytes(text, out, error);
-        if ((text = tagged_text(json, float_name))) return write_float(text, out, error);
-        return write_object(json, nulls, out, error);
-    case JSON_ARRAY: return write_array(json, nulls, out, error);
+        if ((text = tagged_text(json, bytes_name))) return pack_bytes(text, out, error);
+        if ((text = tagged_text(json, float_name))) return pack_float(text, out, error);
+        return pack_object(json, nulls, out, error);
+    case JSON_ARRAY: return pack_array(json, nulls, out, error);
     case JSON_STRING: mp_write_string(out, slice_of(json_string_value(json), json_string_length(json))); break;
     case JSON_INTEGER: mp_write_integer(out, json_integer_value(json)); break;
     case JSON_REAL: mp_write_float(out, json_real_value(json)); break;
@@ -234,17 +227,6 @@ static enum error_code write_json(const json_t *json, bool nulls, struct buffer 
 }
 
 /* ---- msgpack to text ---- */
-
-static bool read_array(struct mp_reader *reader, uint32_t count, struct buffer *out, int depth)
-{
-    buffer_append_byte(out, '[');
-    for (uint32_t i = 0; i < count; i++) {
-        if (i > 0) buffer_append_byte(out, ',');
-        if (!read_value(reader, out, depth)) return false;
-    }
-    buffer_append_byte(out, ']');
-    return true;
-}
 
 /* Appends a quoted string. Runs of characters that need no escape are copied at once. */
 static void append_string(struct buffer *out, struct slice text)
@@ -276,7 +258,7 @@ static void append_bytes(struct buffer *out, const char *before, struct slice by
     buffer_append_text(out, after);
 }
 
-static bool read_key(struct mp_reader *reader, struct buffer *out)
+static bool print_key(struct mp_reader *reader, struct buffer *out)
 {
     struct mp_item item;
     if (!mp_read(reader, &item)) return false;
@@ -288,19 +270,19 @@ static bool read_key(struct mp_reader *reader, struct buffer *out)
         append_string(out, item.string);
     else
         append_bytes(out, "\"$bytes:", item.string, "\"");
+    buffer_append_byte(out, ':');
     return true;
 }
 
-static bool read_map(struct mp_reader *reader, uint32_t count, struct buffer *out, int depth)
+static bool print_container(struct mp_reader *reader, const struct mp_item *head, struct buffer *out, int depth)
 {
-    buffer_append_byte(out, '{');
-    for (uint32_t i = 0; i < count; i++) {
+    bool map = head->type == MP_MAP;
+    buffer_append_byte(out, map ? '{' : '[');
+    for (uint32_t i = 0; i < head->count; i++) {
         if (i > 0) buffer_append_byte(out, ',');
-        if (!read_key(reader, out)) return false;
-        buffer_append_byte(out, ':');
-        if (!read_value(reader, out, depth)) return false;
+        if ((map && !print_key(reader, out)) || !print_value(reader, out, depth)) return false;
     }
-    buffer_append_byte(out, '}');
+    buffer_append_byte(out, map ? '}' : ']');
     return true;
 }
 
@@ -320,7 +302,7 @@ static void append_number(struct buffer *out, double number)
     if (!strpbrk(text, ".e")) buffer_append_text(out, ".0");
 }
 
-static bool read_value(struct mp_reader *reader, struct buffer *out, int depth)
+static bool print_value(struct mp_reader *reader, struct buffer *out, int depth)
 {
     struct mp_item item;
     if (!mp_read(reader, &item)) return false;
@@ -336,8 +318,8 @@ static bool read_value(struct mp_reader *reader, struct buffer *out, int depth)
         else
             append_bytes(out, "{\"$bytes\":\"", item.string, "\"}");
         return true;
-    case MP_ARRAY: return depth < VALUE_DEPTH_MAX && read_array(reader, item.count, out, depth + 1);
-    case MP_MAP: return depth < VALUE_DEPTH_MAX && read_map(reader, item.count, out, depth + 1);
+    case MP_ARRAY:
+    case MP_MAP: return depth < VALUE_DEPTH_MAX && print_container(reader, &item, out, depth + 1);
     }
     return false;
 }
@@ -346,7 +328,7 @@ enum error_code json_from_value(struct slice value, struct buffer *out, struct e
 {
     struct mp_reader reader = mp_reader_of(value);
     size_t size_before = out->size;
-    if (read_value(&reader, out, 0) && mp_at_end(&reader)) return ERROR_OK;
+    if (print_value(&reader, out, 0) && mp_at_end(&reader)) return ERROR_OK;
     out->size = size_before;
     return error_set(error, ERROR_BAD_REQUEST, "these bytes are not one msgpack value");
 }

@@ -16,17 +16,19 @@
 #include "protocol/http/http.h"
 
 #include "base/memory.h"
-#include "protocol/http/gzip.h"
 
 #include <assert.h>
 #include <http_parser.h>
 #include <string.h>
+#include <zlib.h>
 
 #define HEADERS_MAX        100
 #define HEADER_COST        4                 /* ": " and the line end */
 #define BODY_RESERVE_MAX   (256 * 1024)      /* the most memory that a Content-Length can reserve */
 #define KEEP_BYTES_MAX     (64 * 1024)       /* larger buffers are not kept for the next request */
 #define RAW_HEAD_BYTES_MAX (4 * 1024 * 1024) /* http-parser's own limit, which counts white space too */
+#define GZIP_PIECE         (64 * 1024)
+#define GZIP_WINDOW        (MAX_WBITS + 16) /* accepts only the header and checksum of gzip */
 
 /* Offsets into the head, which still moves while it grows. */
 struct span {
@@ -248,21 +250,36 @@ static int on_body(http_parser *parser, const char *at, size_t size)
     return 0;
 }
 
-/* Removes the headers that describe the compressed bytes. */
-static bool unpack_body(struct http_connection *connection)
+/* Appends at most bytes_max bytes to the empty `out`. The limit is checked after every piece, because a kilobyte can
+ * expand to a megabyte. TOO_LARGE: there would be more. BAD_REQUEST: the bytes are not gzip, or are incomplete. */
+static enum error_code gunzip(const struct buffer *compressed, size_t bytes_max, struct buffer *out)
+{
+    z_stream stream = {.next_in = compressed->data, .avail_in = (uInt)compressed->size};
+    int status = compressed->size <= UINT32_MAX ? inflateInit2(&stream, GZIP_WINDOW) : Z_DATA_ERROR;
+    while (status == Z_OK && out->size <= bytes_max) {
+        buffer_reserve(out, GZIP_PIECE);
+        stream.next_out = out->data + out->size;
+        stream.avail_out = GZIP_PIECE;
+        status = inflate(&stream, Z_NO_FLUSH);
+        out->size += GZIP_PIECE - stream.avail_out;
+        /* A file may have several members, as after `cat a.gz b.gz`. */
+        if (status == Z_STREAM_END && stream.avail_in > 0) status = inflateReset(&stream);
+    }
+    if (status == Z_MEM_ERROR) memory_fail(GZIP_PIECE);
+    inflateEnd(&stream);
+    if (out->size > bytes_max) return ERROR_TOO_LARGE;
+    return status == Z_STREAM_END ? ERROR_OK : ERROR_BAD_REQUEST;
+}
+
+/* Decompresses the body, and removes the headers that describe the compressed bytes. Returns 0 or STOP. */
+static int decompress_body(struct http_connection *connection)
 {
     struct buffer plain = {0};
-    enum error_code code = gzip_unpack(buffer_slice(&connection->body), connection->limits.body_bytes_max, &plain);
-    if (code != ERROR_OK) {
-        buffer_deinit(&plain);
-        if (code == ERROR_TOO_LARGE)
-            body_too_large(connection);
-        else
-            refuse(connection, "the body is not gzip, or is incomplete, though content-encoding says so");
-        return false;
-    }
+    enum error_code code = gunzip(&connection->body, connection->limits.body_bytes_max, &plain);
     buffer_deinit(&connection->body);
     connection->body = plain;
+    if (code == ERROR_TOO_LARGE) return body_too_large(connection);
+    if (code) return refuse(connection, "the body is not gzip, or is incomplete, though content-encoding says so");
     size_t kept = 0;
     for (size_t i = 0; i < connection->request.header_count; i++) {
         struct slice name = connection->headers[i].name;
@@ -270,14 +287,14 @@ static bool unpack_body(struct http_connection *connection)
             connection->headers[kept++] = connection->headers[i];
     }
     connection->request.header_count = kept;
-    return true;
+    return 0;
 }
 
 static int on_complete(http_parser *parser)
 {
     struct http_connection *connection = parser->data;
     connection->expects_continue = false;
-    if (connection->gzipped && connection->body.size > 0 && !unpack_body(connection)) return STOP;
+    if (connection->gzipped && connection->body.size > 0 && decompress_body(connection) != 0) return STOP;
     connection->request.body = buffer_slice(&connection->body);
     connection->keep_alive = http_should_keep_alive(parser);
     connection->progress = PROGRESS_DONE;

@@ -101,7 +101,7 @@ void resp_error(const struct resp_writer *writer, const char *format, ...)
 
 static const char *redis_code(enum error_code code)
 {
-    switch (code) {
+    switch (error_for_client(code)) {
     case ERROR_NOT_LEADER:
     case ERROR_UNAVAILABLE: return "CLUSTERDOWN";
     case ERROR_OVERLOADED: return "TRYAGAIN";

@@ -226,7 +226,7 @@ int cluster_push_failure(lua_State *L, enum error_code code, const char *message
 {
     lua_pushnil(L);
     lua_createtable(L, 0, 2);
-    lua_pushstring(L, error_name(code));
+    lua_pushstring(L, error_name(error_for_client(code)));
     lua_setfield(L, -2, "code");
     lua_pushstring(L, message ? message : error_help(code));
     lua_setfield(L, -2, "message");

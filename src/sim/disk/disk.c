@@ -1,7 +1,7 @@
 /*
  * The disk of one node: what is durable, and which writes are under way.
  *
- * Writes are queued and carried out in order, some of them together, as the disk thread does it: a batch becomes
+ * Writes are queued and carried out in order, some of them together, as the log thread does it: a batch becomes
  * durable as a whole at one moment, and the node learns of it later. A crash keeps a prefix of the queue (each write
  * whole or not at all) and loses the rest. So a durable write may never have been reported, and a queued one may be
  * lost.

@@ -69,7 +69,7 @@ local function run(options, phase, seconds, where)
     if shows then io.stderr:write("\r\27[K", where(state, passed)) end
   until over or passed >= seconds
   if shows then io.stderr:write "\r\27[K" end
-  if state.foreign then
+  if state.wrong_protocol then
     fail("bad_request", "%s: the server there does not speak %s", options.servers[state.server].address, options.http
       and "HTTP/1.1: --http needs the nodes' HTTP addresses" or "msgpack-RPC: HTTP addresses need --http")
   end
