@@ -6,7 +6,7 @@
 
 #include "base/msgpack/mp.h"
 #include "host/replica/sessions.h"
-#include "state_decode.h"
+#include "native/state_decode.h"
 
 static inline void sessions_encode(const struct sessions *sessions, struct buffer *out)
 {

@@ -16,7 +16,7 @@
 #include "script/tree.h"
 #include "script/values.h"
 #include "state/state.h"
-#include "state_decode.h"
+#include "native/state_decode.h"
 
 #include <time.h>
 

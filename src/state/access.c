@@ -4,7 +4,6 @@
 #include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
-#include <string.h>
 
 struct state_value state_get(const struct state_table *table, struct state_key key)
 {
@@ -45,33 +44,16 @@ unsigned state_depth(const struct state_table *table)
     return table->depth;
 }
 
-bool state_equal(const struct state_table *one, const struct state_table *other)
-{
-    if (one->count != other->count || state_is_object(one) != state_is_object(other)) return false;
-    struct state_cursor left, right;
-    struct state_key key, other_key;
-    struct state_value value, other_value;
-    state_scan(&left, one, NULL);
-    state_scan(&right, other, NULL);
-    while (state_scan_next(&left, &key, &value) && state_scan_next(&right, &other_key, &other_value)) {
-        if (state_key_compare(key, other_key) != 0 || !state_value_equal(value, other_value)) return false;
-    }
-    return true;
-}
-
 bool state_value_equal(struct state_value one, struct state_value other)
 {
     if (one.type != other.type) return false;
-    switch (one.type) {
-    case STATE_NIL:
-    case STATE_NULL: return true;
-    case STATE_BOOLEAN: return one.boolean == other.boolean;
-    case STATE_INTEGER: return one.integer == other.integer;
-    case STATE_FLOAT: return memcmp(&one.number, &other.number, sizeof one.number) == 0;
-    case STATE_STRING: return slice_equal(one.string, other.string);
-    case STATE_TABLE: return state_equal(one.table, other.table);
-    }
-    return false;
+    struct buffer a = {0}, b = {0};
+    state_encode_value(one, &a);
+    state_encode_value(other, &b);
+    bool equal = slice_equal(buffer_slice(&a), buffer_slice(&b));
+    buffer_deinit(&a);
+    buffer_deinit(&b);
+    return equal;
 }
 
 bool state_has_json_duplicate(const struct state_table *table, struct state_key key)

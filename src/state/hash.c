@@ -68,15 +68,7 @@ uint64_t path_of(const struct state_table *table, struct state_key key)
     return path_below(table->path, key);
 }
 
-__attribute__((flatten)) uint64_t record_hash(uint64_t path, const struct state_field *fields, unsigned count,
-                                              bool object)
-{
-    uint64_t sum = kind_hash(path, object ? KIND_OBJECT : KIND_ARRAY);
-    for (unsigned i = 0; i < count; i++) sum += field_hash(path, &fields[i]);
-    return sum;
-}
-
-__attribute__((flatten)) uint64_t packed_hash(uint64_t path, const struct packed *packed)
+INLINE_CALLS uint64_t packed_hash(uint64_t path, const struct packed *packed)
 {
     struct state_field field;
     struct packed_reader reader = packed_read(packed);

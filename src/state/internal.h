@@ -333,12 +333,10 @@ const char *value_of_item(const struct mp_item *item, struct state_value *value)
 #define SYSTEM_ROOT_PATH 0x74696d6572733321u
 /* Hashes a key and its plain value, in the table with that path. */
 uint64_t field_hash(uint64_t path, const struct state_field *field);
-/* Hashes the whole record with that path. */
-uint64_t record_hash(uint64_t path, const struct state_field *fields, unsigned count, bool object);
 /* Hashes the existence and the kind of a table, without its content. */
 uint64_t table_kind_hash(const struct state_table *table);
 uint64_t kind_hash(uint64_t path, enum table_kind kind);
-uint64_t packed_hash(uint64_t path, const struct packed *packed);
+uint64_t packed_hash(uint64_t path, const struct packed *packed); /* of the whole record with that path */
 uint64_t path_below(uint64_t path, struct state_key key);
 uint64_t path_of(const struct state_table *table, struct state_key key);
 /* Attaching adds a table and its content to the state's hash and bytes. Detaching subtracts them. */

@@ -142,7 +142,7 @@ static bool take_record(struct state_restore *restore, struct mp_reader *bytes)
     if (!packed) return false;
     *bytes = reader.bytes;
     struct state_key key = key_of(outer);
-    restore->state->hash += record_hash(path_of(outer->table, key), fields, reader.count, reader.object);
+    restore->state->hash += packed_hash(path_of(outer->table, key), packed);
     restore->state->bytes += packed->weight;
     table_append(outer->table, key, (struct state_slot){.type = SLOT_PACKED, .packed = packed}, outer->count);
     close_tables(restore);
