@@ -215,7 +215,8 @@ local function ports_of(node)
       if index == 0 and page.applying >= page.suspect then page.suspect, page.count = 0, 0 end
       page.applying = index
     end,
-    mark = not node.options.no_records and function(consistency) node.disk.consistency = consistency end or nil,
+    store_consistency = not node.options.no_records and
+      function(consistency) node.disk.consistency = consistency end or nil,
     evidence = not node.options.no_records and function(evidence) node.evidence = evidence end or nil,
     timer = function(at) node.timer = at end,
     reply = function(request_id, code, body)

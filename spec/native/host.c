@@ -21,15 +21,15 @@
 
 #define HOST_TYPE "native.host"
 
-static struct box *check_box(lua_State *L)
+static struct world *check_world(lua_State *L)
 {
-    struct box *box = luaL_checkudata(L, 1, HOST_TYPE);
-    luaL_argcheck(L, box->host != NULL, 1, "it is closed");
-    box->L = L;
-    return box;
+    struct world *world = luaL_checkudata(L, 1, HOST_TYPE);
+    luaL_argcheck(L, world->host != NULL, 1, "it is closed");
+    world->L = L;
+    return world;
 }
 
-/* ---- in: a host's life ---- */
+/* ---- in: starting, turns and stopping ---- */
 
 static void check_settings(lua_State *L, struct settings *settings)
 {
@@ -59,14 +59,14 @@ static const char **check_list(lua_State *L, const char *name, size_t *count)
     return peers;
 }
 
-static void keep_table(lua_State *L, struct box *box)
+static void keep_table(lua_State *L, struct world *world)
 {
     lua_createtable(L, 2, 0);
     lua_getfield(L, 1, "ports");
     lua_seti(L, -2, PORTS);
     lua_getfield(L, 1, "machine");
     lua_seti(L, -2, MACHINE);
-    box->table = luaL_ref(L, LUA_REGISTRYINDEX);
+    world->table = luaL_ref(L, LUA_REGISTRYINDEX);
 }
 
 /* Without the function there is no policy, or a machine that goes by no settings. */
@@ -89,10 +89,10 @@ static int new (lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TTABLE);
     lua_settop(L, 1);
-    struct box *box = lua_newuserdatauv(L, sizeof *box, 0);
-    *box = (struct box){.L = L, .table = LUA_NOREF, .problem = LUA_NOREF};
+    struct world *world = lua_newuserdatauv(L, sizeof *world, 0);
+    *world = (struct world){.L = L, .table = LUA_NOREF, .problem = LUA_NOREF};
     luaL_setmetatable(L, HOST_TYPE);
-    keep_table(L, box);
+    keep_table(L, world);
     struct settings settings;
     check_settings(L, &settings);
     struct host_options options = {
@@ -118,24 +118,24 @@ static int new (lua_State *L)
     options.join = check_list(L, "join", &options.join_count);
     struct host_ports ports = world_ports;
     if (!has_function(L, "ports", "policy")) ports.policy = NULL;
-    if (!has_function(L, "ports", "mark")) ports.store_consistency = NULL;
+    if (!has_function(L, "ports", "store_consistency")) ports.store_consistency = NULL;
     if (!has_function(L, "ports", "evidence")) ports.dump_divergence = NULL;
     struct machine machine = world_machine;
     if (!has_function(L, "machine", "configure")) machine.configure = NULL;
     if (!has_function(L, "machine", "bytes")) machine.bytes = NULL;
-    ports.context = machine.context = box;
-    box->host = host_new(&options, &settings, &ports, &machine);
+    ports.context = machine.context = world;
+    world->host = host_new(&options, &settings, &ports, &machine);
     lua_settop(L, 2);
-    return finish(box, 1);
+    return finish(world, 1);
 }
 
 static int close(lua_State *L)
 {
-    struct box *box = luaL_checkudata(L, 1, HOST_TYPE);
-    host_free(box->host);
-    box->host = NULL;
-    luaL_unref(L, LUA_REGISTRYINDEX, box->table);
-    box->table = LUA_NOREF;
+    struct world *world = luaL_checkudata(L, 1, HOST_TYPE);
+    host_free(world->host);
+    world->host = NULL;
+    luaL_unref(L, LUA_REGISTRYINDEX, world->table);
+    world->table = LUA_NOREF;
     return 0;
 }
 
@@ -171,7 +171,7 @@ static void drop_entries(struct raft_entry *entries, size_t count)
  * chain=}}: the entries follow the base; a configuration stands for a snapshot at index 0 */
 static int start(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     lua_getfield(L, 2, "entries");
     size_t count;
     struct raft_entry *entries = check_entries(L, lua_gettop(L), &count);
@@ -209,30 +209,30 @@ static int start(lua_State *L)
         durable.last_time_ms = entry->time_ms;
     }
     durable.committed = field_u64(L, 2, "committed");
-    host_start(box->host, &durable);
+    host_start(world->host, &durable);
     drop_entries(entries, count);
-    return finish(box, 0);
+    return finish(world, 0);
 }
 
 static int turn(lua_State *L)
 {
-    struct box *box = check_box(L);
-    lua_pushboolean(L, host_turn(box->host));
-    return finish(box, 1);
+    struct world *world = check_world(L);
+    lua_pushboolean(L, host_turn(world->host));
+    return finish(world, 1);
 }
 
 static int timer(lua_State *L)
 {
-    struct box *box = check_box(L);
-    host_timer(box->host);
-    return finish(box, 0);
+    struct world *world = check_world(L);
+    host_timer(world->host);
+    return finish(world, 0);
 }
 
 static int stop(lua_State *L)
 {
-    struct box *box = check_box(L);
-    host_stop(box->host);
-    return finish(box, 0);
+    struct world *world = check_world(L);
+    host_stop(world->host);
+    return finish(world, 0);
 }
 
 /* ---- in: the disk ---- */
@@ -254,26 +254,26 @@ static enum error_code check_error(lua_State *L, int argument, struct error *err
 /* host:persisted(sequence[, code, text]) */
 static int persisted(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct error error;
     enum error_code code = check_error(L, 3, &error);
-    host_persisted(box->host, (uint64_t)luaL_checkinteger(L, 2), code, &error);
-    return finish(box, 0);
+    host_persisted(world->host, (uint64_t)luaL_checkinteger(L, 2), code, &error);
+    return finish(world, 0);
 }
 
 static int bootstrapped(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct error error;
     enum error_code code = check_error(L, 2, &error);
-    host_bootstrapped(box->host, code, &error);
-    return finish(box, 0);
+    host_bootstrapped(world->host, code, &error);
+    return finish(world, 0);
 }
 
 /* host:snapshot_done{kind=, token=, code=, text=, offset=, bytes=} */
 static int snapshot_done(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct host_snapshot_report report = {.token = field_u64(L, 2, "token"), .offset = field_u64(L, 2, "offset")};
     const char *kind = field_text(L, 2, "kind");
     while (report.kind < HOST_SNAPSHOT_KINDS && strcmp(kind, job_kinds[report.kind]) != 0) report.kind++;
@@ -292,22 +292,22 @@ static int snapshot_done(lua_State *L)
         struct blob *blob = blob_new(bytes.data, bytes.size);
         report.bytes = (struct raft_payload){blob, slice_of(blob->data, blob->size)};
     }
-    host_snapshot_done(box->host, &report);
+    host_snapshot_done(world->host, &report);
     blob_unref(report.bytes.blob);
-    return finish(box, 0);
+    return finish(world, 0);
 }
 
 /* host:log_read(token, entries[, code, text]) */
 static int log_read(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct error error;
     enum error_code code = check_error(L, 4, &error);
     size_t count;
     struct raft_entry *entries = check_entries(L, 3, &count);
-    host_log_read(box->host, (uint64_t)luaL_checkinteger(L, 2), entries, count, code, &error);
+    host_log_read(world->host, (uint64_t)luaL_checkinteger(L, 2), entries, count, code, &error);
     drop_entries(entries, count);
-    return finish(box, 0);
+    return finish(world, 0);
 }
 
 /* ---- in: the network ---- */
@@ -315,27 +315,27 @@ static int log_read(lua_State *L)
 /* A hello as a table, to be looked at and changed. */
 static int hello(lua_State *L)
 {
-    struct box *box = check_box(L);
-    struct hello said;
-    host_hello(box->host, &said);
+    struct world *world = check_world(L);
+    struct hello greeting;
+    host_hello(world->host, &greeting);
     lua_createtable(L, 0, 10);
-    set_text(L, "id", said.identity.id);
-    set_u64(L, "incarnation", said.identity.incarnation);
-    set_u64(L, "cluster", said.identity.cluster);
-    set_text(L, "address", said.address);
-    set_u64(L, "format_level", said.format_level);
-    set_text(L, "lua_release", said.platform.lua);
-    set_u64(L, "peers_hash", said.peers_hash);
-    set_boolean(L, "joining", said.joining);
-    set_u64(L, "member_until", said.member_until);
-    set_u64(L, "boot_id", said.boot_id);
-    set_u64(L, "memory_bytes", said.memory_bytes);
-    set_u64(L, "term", said.term);
-    set_u64(L, "committed", said.committed);
-    set_u64(L, "committed_term", said.committed_term);
-    set_u64(L, "leads_until", said.leads_until);
-    set_slice(L, "configuration", said.configuration);
-    return finish(box, 1);
+    set_text(L, "id", greeting.identity.id);
+    set_u64(L, "incarnation", greeting.identity.incarnation);
+    set_u64(L, "cluster", greeting.identity.cluster);
+    set_text(L, "address", greeting.address);
+    set_u64(L, "format_level", greeting.format_level);
+    set_text(L, "lua_release", greeting.platform.lua);
+    set_u64(L, "peers_hash", greeting.peers_hash);
+    set_boolean(L, "joining", greeting.joining);
+    set_u64(L, "member_until", greeting.member_until);
+    set_u64(L, "boot_id", greeting.boot_id);
+    set_u64(L, "memory_bytes", greeting.memory_bytes);
+    set_u64(L, "term", greeting.term);
+    set_u64(L, "committed", greeting.committed);
+    set_u64(L, "committed_term", greeting.committed_term);
+    set_u64(L, "leads_until", greeting.leads_until);
+    set_slice(L, "configuration", greeting.configuration);
+    return finish(world, 1);
 }
 
 static struct identity check_identity(lua_State *L, int table)
@@ -346,18 +346,18 @@ static struct identity check_identity(lua_State *L, int table)
     return identity;
 }
 
-static int push_code(struct box *box, enum error_code code, const struct error *error)
+static int push_code(struct world *world, enum error_code code, const struct error *error)
 {
-    if (box->problem == LUA_NOREF && code != ERROR_OK) return push_failure(box->L, error);
-    lua_pushboolean(box->L, true);
-    return finish(box, 1);
+    if (world->problem == LUA_NOREF && code != ERROR_OK) return push_failure(world->L, error);
+    lua_pushboolean(world->L, true);
+    return finish(world, 1);
 }
 
 static int receive_hello(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct error error = {.text = ""};
-    struct hello said = {
+    struct hello greeting = {
         .identity = check_identity(L, 2),
         .platform = check_platform(L, 2),
         .format_level = (uint32_t)field_u64(L, 2, "format_level"),
@@ -372,26 +372,26 @@ static int receive_hello(lua_State *L)
         .leads_until = field_u64(L, 2, "leads_until"),
         .configuration = field_slice(L, 2, "configuration"),
     };
-    field_copy_text(L, 2, "address", said.address, sizeof said.address);
-    enum error_code code = host_receive_hello(box->host, &said, &error);
-    return push_code(box, code, &error);
+    field_copy_text(L, 2, "address", greeting.address, sizeof greeting.address);
+    enum error_code code = host_receive_hello(world->host, &greeting, &error);
+    return push_code(world, code, &error);
 }
 
 /* host:refused(by, code, text) */
 static int refused(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct error error;
     enum error_code code = check_error(L, 3, &error);
     struct raft_id by = raft_id_of(luaL_checkstring(L, 2));
-    host_refused(box->host, &by, code, error.text);
-    return finish(box, 0);
+    host_refused(world->host, &by, code, error.text);
+    return finish(world, 0);
 }
 
 /* host:receive(identity, frame) */
 static int receive(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct identity from = check_identity(L, 2);
     struct slice bytes = check_slice(L, 3);
     struct blob *blob = blob_new(bytes.data, bytes.size);
@@ -399,10 +399,10 @@ static int receive(lua_State *L)
     struct wire_frame frame;
     struct error error = {.text = ""};
     enum error_code code = wire_decode(blob, slice_of(blob->data, blob->size), &entries, &frame, &error);
-    if (code == ERROR_OK) host_receive(box->host, &from, &frame.message);
+    if (code == ERROR_OK) host_receive(world->host, &from, &frame.message);
     wire_entries_deinit(&entries);
     blob_unref(blob);
-    return push_code(box, code, &error);
+    return push_code(world, code, &error);
 }
 
 static struct request check_request(lua_State *L, int table)
@@ -430,62 +430,62 @@ static struct request check_request(lua_State *L, int table)
 /* host:forwarded(identity, request_id, request) */
 static int forwarded(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct identity from = check_identity(L, 2);
     struct request request = check_request(L, 4);
-    host_forwarded(box->host, &from, (uint64_t)luaL_checkinteger(L, 3), &request);
-    return finish(box, 0);
+    host_forwarded(world->host, &from, (uint64_t)luaL_checkinteger(L, 3), &request);
+    return finish(world, 0);
 }
 
 /* host:forward_reply(identity, request_id, code, body) */
 static int forward_reply(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct identity from = check_identity(L, 2);
     struct reply reply = {check_code(L, 4), check_slice(L, 5)};
-    host_forward_reply(box->host, &from, (uint64_t)luaL_checkinteger(L, 3), &reply);
-    return finish(box, 0);
+    host_forward_reply(world->host, &from, (uint64_t)luaL_checkinteger(L, 3), &reply);
+    return finish(world, 0);
 }
 
 /* host:receive_clock_request(identity) */
 static int receive_clock_request(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct identity from = check_identity(L, 2);
-    host_receive_clock_request(box->host, &from);
-    return finish(box, 0);
+    host_receive_clock_request(world->host, &from);
+    return finish(world, 0);
 }
 
 /* host:receive_state_note(identity, note) */
 static int receive_state_note(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct identity from = check_identity(L, 2);
-    host_receive_state_note(box->host, &from, check_slice(L, 3));
-    return finish(box, 0);
+    host_receive_state_note(world->host, &from, check_slice(L, 3));
+    return finish(world, 0);
 }
 
-static int tell_of_peer(lua_State *L, void (*tell)(struct host *, const struct raft_id *))
+static int report_peer(lua_State *L, void (*report)(struct host *, const struct raft_id *))
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct raft_id id = raft_id_of(luaL_checkstring(L, 2));
-    tell(box->host, &id);
-    return finish(box, 0);
+    report(world->host, &id);
+    return finish(world, 0);
 }
 
 static int peer_lost(lua_State *L)
 {
-    return tell_of_peer(L, host_peer_lost);
+    return report_peer(L, host_peer_lost);
 }
 
 static int peer_gone(lua_State *L)
 {
-    return tell_of_peer(L, host_peer_gone);
+    return report_peer(L, host_peer_gone);
 }
 
 static int peer_reached(lua_State *L)
 {
-    return tell_of_peer(L, host_peer_reached);
+    return report_peer(L, host_peer_reached);
 }
 
 /* ---- in: clients ---- */
@@ -493,77 +493,77 @@ static int peer_reached(lua_State *L)
 /* host:submit(request_id, {kind=, stale=, lease=, session=, sequence=, timeout_ms=, term=, body=}) */
 static int submit(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct request request = check_request(L, 3);
-    host_submit(box->host, (uint64_t)luaL_checkinteger(L, 2), &request);
-    return finish(box, 0);
+    host_submit(world->host, (uint64_t)luaL_checkinteger(L, 2), &request);
+    return finish(world, 0);
 }
 
 /* host:policy_decided(request_id, actions[, problem]): bytes, and a text where the policy has failed */
 static int policy_decided(lua_State *L)
 {
-    struct box *box = check_box(L);
+    struct world *world = check_world(L);
     struct error problem;
     bool failed = !lua_isnoneornil(L, 4);
     if (failed) error_set(&problem, ERROR_SCRIPT, "%s", luaL_checkstring(L, 4));
     struct slice actions = check_slice(L, 3);
-    host_policy_decided(box->host, (uint64_t)luaL_checkinteger(L, 2), actions, failed ? &problem : NULL);
-    return finish(box, 0);
+    host_policy_decided(world->host, (uint64_t)luaL_checkinteger(L, 2), actions, failed ? &problem : NULL);
+    return finish(world, 0);
 }
 
 static int cancel(lua_State *L)
 {
-    struct box *box = check_box(L);
-    host_cancel(box->host, (uint64_t)luaL_checkinteger(L, 2));
-    return finish(box, 0);
+    struct world *world = check_world(L);
+    host_cancel(world->host, (uint64_t)luaL_checkinteger(L, 2));
+    return finish(world, 0);
 }
 
 /* ---- what it says of itself ---- */
 
-static int push_described(struct box *box, void (*describe)(const struct host *, struct buffer *))
+static int push_described(struct world *world, void (*describe)(const struct host *, struct buffer *))
 {
     struct buffer bytes = {0};
-    describe(box->host, &bytes);
-    push_buffer(box->L, &bytes);
-    struct mp_reader reader = mp_reader_of(check_slice(box->L, -1));
-    unpack_value(box->L, &reader);
-    return finish(box, 1);
+    describe(world->host, &bytes);
+    push_buffer(world->L, &bytes);
+    struct mp_reader reader = mp_reader_of(check_slice(world->L, -1));
+    unpack_value(world->L, &reader);
+    return finish(world, 1);
 }
 
 static int status(lua_State *L)
 {
-    return push_described(check_box(L), host_status);
+    return push_described(check_world(L), host_status);
 }
 
 static int members(lua_State *L)
 {
-    return push_described(check_box(L), host_members);
+    return push_described(check_world(L), host_members);
 }
 
 static int config(lua_State *L)
 {
-    return push_described(check_box(L), host_config);
+    return push_described(check_world(L), host_config);
 }
 
 static int load(lua_State *L)
 {
-    return push_load(L, check_box(L)->host);
+    return push_load(L, check_world(L)->host);
 }
 
 static int timings(lua_State *L)
 {
-    return push_timings(L, check_box(L)->host);
+    return push_timings(L, check_world(L)->host);
 }
 
 static int ready(lua_State *L)
 {
-    lua_pushboolean(L, host_ready(check_box(L)->host));
+    lua_pushboolean(L, host_ready(check_world(L)->host));
     return 1;
 }
 
 static int is_leader(lua_State *L)
 {
-    lua_pushboolean(L, host_is_leader(check_box(L)->host));
+    lua_pushboolean(L, host_is_leader(check_world(L)->host));
     return 1;
 }
 
@@ -572,63 +572,63 @@ static int clock_off(lua_State *L)
 {
     int64_t off_ms;
     char text[48];
-    if (!host_clock_off(check_box(L)->host, lua_tostring(L, 2), &off_ms)) return 0;
+    if (!host_clock_off(check_world(L)->host, lua_tostring(L, 2), &off_ms)) return 0;
     host_clock_text(off_ms, text, sizeof text);
     lua_pushinteger(L, off_ms);
     lua_pushstring(L, text);
     return 2;
 }
 
-/* host:place(id): the member's address, and that of a refused copy */
-static int place(lua_State *L)
+/* host:address_of(id): the member's address, and that of a refused copy */
+static int address_of(lua_State *L)
 {
-    struct box *box = check_box(L);
-    lua_pushstring(L, host_member_address(box->host, luaL_checkstring(L, 2)));
-    lua_pushstring(L, host_duplicate_address(box->host, luaL_checkstring(L, 2)));
-    return finish(box, 2);
+    struct world *world = check_world(L);
+    lua_pushstring(L, host_member_address(world->host, luaL_checkstring(L, 2)));
+    lua_pushstring(L, host_duplicate_address(world->host, luaL_checkstring(L, 2)));
+    return finish(world, 2);
 }
 
 static int revoked(lua_State *L)
 {
-    lua_pushboolean(L, host_revoked(check_box(L)->host, luaL_checkstring(L, 2)));
+    lua_pushboolean(L, host_revoked(check_world(L)->host, luaL_checkstring(L, 2)));
     return 1;
 }
 
-/* host:last_commands(former entries): bytes */
+/* host:last_commands(previous entries): bytes */
 static int last_commands(lua_State *L)
 {
     struct buffer out = {0};
     size_t count;
-    struct raft_entry *former = check_entries(L, 2, &count);
-    host_last_commands(check_box(L)->host, count > 0 ? former : NULL, count, &out);
-    drop_entries(former, count);
+    struct raft_entry *previous = check_entries(L, 2, &count);
+    host_last_commands(check_world(L)->host, count > 0 ? previous : NULL, count, &out);
+    drop_entries(previous, count);
     return push_buffer(L, &out);
 }
 
 /* index, chain, state hash */
 static int applied(lua_State *L)
 {
-    struct box *box = check_box(L);
-    struct host_applied newest = host_applied(box->host);
+    struct world *world = check_world(L);
+    struct host_applied newest = host_applied(world->host);
     lua_pushinteger(L, (lua_Integer)newest.index);
     lua_pushinteger(L, (lua_Integer)newest.chain);
     lua_pushinteger(L, (lua_Integer)newest.state_hash);
-    return finish(box, 3);
+    return finish(world, 3);
 }
 
 static int divergence(lua_State *L)
 {
-    const struct host_divergence *told = host_divergence(check_box(L)->host);
+    const struct host_divergence *divergence_state = host_divergence(check_world(L)->host);
     lua_createtable(L, 0, 2);
-    set_u64(L, "agreed", told->agreed);
-    set_u64(L, "audits", told->audits);
+    set_u64(L, "agreed", divergence_state->agreed);
+    set_u64(L, "audits", divergence_state->audits);
     return 1;
 }
 
-/* host:said(id): what another member has said of itself */
-static int said(lua_State *L)
+/* host:peer_info(id): what another member has reported about itself */
+static int peer_info(lua_State *L)
 {
-    struct host *host = check_box(L)->host;
+    struct host *host = check_world(L)->host;
     const char *id = luaL_checkstring(L, 2);
     const struct platform *platform = host_platform(host, id);
     lua_createtable(L, 0, 2);
@@ -682,7 +682,7 @@ int luaopen_native_host(lua_State *L)
         {"peer_gone", peer_gone},
         {"peer_reached", peer_reached},
         {"divergence", divergence},
-        {"said", said},
+        {"peer_info", peer_info},
         {"status", status},
         {"members", members},
         {"config", config},
@@ -692,7 +692,7 @@ int luaopen_native_host(lua_State *L)
         {"ready", ready},
         {"is_leader", is_leader},
         {"clock_off", clock_off},
-        {"place", place},
+        {"address_of", address_of},
         {"revoked", revoked},
         {"last_commands", last_commands},
         {"applied", applied},

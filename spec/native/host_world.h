@@ -14,7 +14,7 @@
 #define PORTS   1
 #define MACHINE 2
 
-struct box {
+struct world {
     lua_State *L; /* of the call in progress */
     struct host *host;
     int table;   /* registry: {ports, machine} */
@@ -22,32 +22,32 @@ struct box {
 };
 
 /* Raises the first error of a port or of the machine, if there was one. Otherwise returns `results`. */
-static inline int finish(struct box *box, int results)
+static inline int finish(struct world *world, int results)
 {
-    if (box->problem == LUA_NOREF) return results;
-    lua_rawgeti(box->L, LUA_REGISTRYINDEX, box->problem);
-    luaL_unref(box->L, LUA_REGISTRYINDEX, box->problem);
-    box->problem = LUA_NOREF;
-    return lua_error(box->L);
+    if (world->problem == LUA_NOREF) return results;
+    lua_rawgeti(world->L, LUA_REGISTRYINDEX, world->problem);
+    luaL_unref(world->L, LUA_REGISTRYINDEX, world->problem);
+    world->problem = LUA_NOREF;
+    return lua_error(world->L);
 }
 
 /* ---- out: calls of Lua ---- */
 
-static inline lua_State *begin(struct box *box, int which, const char *name)
+static inline lua_State *begin(struct world *world, int which, const char *name)
 {
-    luaL_checkstack(box->L, 16, name);
-    lua_rawgeti(box->L, LUA_REGISTRYINDEX, box->table);
-    lua_geti(box->L, -1, which);
-    lua_getfield(box->L, -1, name);
-    lua_replace(box->L, -3);
-    lua_pop(box->L, 1);
-    return box->L;
+    luaL_checkstack(world->L, 16, name);
+    lua_rawgeti(world->L, LUA_REGISTRYINDEX, world->table);
+    lua_geti(world->L, -1, which);
+    lua_getfield(world->L, -1, name);
+    lua_replace(world->L, -3);
+    lua_pop(world->L, 1);
+    return world->L;
 }
 
 /* Pops function and arguments, pushes `results` values: nils after a failure. */
-static inline void call(struct box *box, int arguments, int results)
+static inline void call(struct world *world, int arguments, int results)
 {
-    lua_State *L = box->L;
+    lua_State *L = world->L;
     int base = lua_gettop(L) - arguments;
     if (lua_isnil(L, base)) {
         lua_settop(L, base - 1);
@@ -55,19 +55,19 @@ static inline void call(struct box *box, int arguments, int results)
         return;
     }
     if (lua_pcall(L, arguments, results, 0) == LUA_OK) return;
-    if (box->problem == LUA_NOREF) {
-        box->problem = luaL_ref(L, LUA_REGISTRYINDEX);
+    if (world->problem == LUA_NOREF) {
+        world->problem = luaL_ref(L, LUA_REGISTRYINDEX);
     } else {
         lua_pop(L, 1);
     }
     lua_settop(L, base - 1 + results);
 }
 
-static inline uint64_t call_for_number(struct box *box, int arguments)
+static inline uint64_t call_for_number(struct world *world, int arguments)
 {
-    call(box, arguments, 1);
-    uint64_t number = (uint64_t)lua_tointeger(box->L, -1);
-    lua_pop(box->L, 1);
+    call(world, arguments, 1);
+    uint64_t number = (uint64_t)lua_tointeger(world->L, -1);
+    lua_pop(world->L, 1);
     return number;
 }
 
@@ -233,7 +233,7 @@ static inline void port_applying(void *context, raft_index index)
 
 static inline void port_mark(void *context, enum host_consistency consistency)
 {
-    lua_pushstring(begin(context, PORTS, "mark"), host_consistency_name(consistency));
+    lua_pushstring(begin(context, PORTS, "store_consistency"), host_consistency_name(consistency));
     call(context, 1, 0);
 }
 
@@ -366,9 +366,9 @@ static inline enum error_code machine_load(void *context, const struct machine_e
 }
 
 /* The Lua function returns the reply's bytes, and the name of an error if the command has failed. */
-static inline enum error_code take_result(struct box *box, struct buffer *reply)
+static inline enum error_code take_result(struct world *world, struct buffer *reply)
 {
-    lua_State *L = box->L;
+    lua_State *L = world->L;
     enum error_code code = ERROR_OK;
     size_t size = 0;
     const char *bytes = lua_tolstring(L, -2, &size);

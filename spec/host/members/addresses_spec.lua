@@ -395,7 +395,7 @@ describe("a member that an operator has given a new address", function()
       for _ = 1, 2 do -- before the change, and after it
         if case[1] ~= "n3" then w.n3.host:peer_lost(case[1]) end
         foretell(w, case[1])
-        assert.equal(at(case[2]), w.n3.host:place(case[1]))
+        assert.equal(at(case[2]), w.n3.host:address_of(case[1]))
       end
     end
   end)
@@ -464,7 +464,7 @@ end)
 describe("a copy of a member", function()
   it("is refused once for each answer of the original, and is reported for a minute", function()
     local w <close> = world.cluster()
-    local function rival(id) return (select(2, w.n1.host:place(id))) end
+    local function rival(id) return (select(2, w.n1.host:address_of(id))) end
     assert.same({ "ok 0", "unavailable 1", "ok 0" },
       { n1_hears(w, "n2"), n1_hears(w, "n2", COPY), (n1_hears(w, "n2")) })
     assert.is_nil(rival "n2")

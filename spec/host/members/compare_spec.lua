@@ -243,11 +243,11 @@ describe("what a member says of itself", function()
     local w <close>, node = cluster "n2"
     say(node, "n1", { diverged = 0 })
     for _, id in ipairs { "n2", "n3" } do say(node, id, { diverged = 1 }) end
-    assert.same({ diverged = true, lua_release = "5.4.4" }, node.host:said "n3")
-    assert.is_false(node.host:said "n1".diverged)
-    assert.same({ { diverged = false }, { diverged = false } }, { node.host:said "n2", node.host:said "n9" })
+    assert.same({ diverged = true, lua_release = "5.4.4" }, node.host:peer_info "n3")
+    assert.is_false(node.host:peer_info "n1".diverged)
+    assert.same({ { diverged = false }, { diverged = false } }, { node.host:peer_info "n2", node.host:said "n9" })
     w:advance(500)
-    assert.is_false(node.host:said "n3".diverged)
+    assert.is_false(node.host:peer_info "n3".diverged)
   end)
 end)
 

@@ -188,7 +188,7 @@ static void read_setting(struct layout *layout, char option)
     }
 }
 
-/* Reads the option of the value that follows `offset` bytes. false: the format has ended. */
+/* Reads the option of the value that follows `offset` bytes. Returns false at the end of the format. */
 static bool read_option(struct layout *layout, size_t offset)
 {
     static const char options[] = "bBxhHfdlLTsiIc", sizes[] = {1, 1, 1, 2, 2, 4, 8, 8, 8, 8, 0, 4, 4, 1};
