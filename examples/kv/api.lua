@@ -6,7 +6,8 @@ local page = require "page"
 local api = { routes = {} }
 local routes = api.routes
 
--- The HTTP response for what query and admin return. Status 503: certainly not done; 504: may or may not be done.
+-- Makes the HTTP response for what query and admin return. After status 503 the request was certainly not done; after
+-- 504 it may have been.
 local function answer(result, err)
   if err then return cluster.http_status(err), { error = err } end
   return 200, result
@@ -14,14 +15,14 @@ end
 
 local function failure(code, message) return answer(nil, { code = code, message = message }) end
 
--- The body as a JSON object; nil and an error if it is not one.
+-- Returns the body as a JSON object, or nil and an error if it is not one.
 local function fields(request)
   local body, err = request:json()
   if body == nil or type(body) == "table" then return body, err end
   return nil, { code = "bad_request", message = "the body is a JSON object" }
 end
 
--- Linearizable, unless the client asks for ?consistency=stale.
+-- The read is linearizable, unless the client asks for ?consistency=stale.
 local function query(request, name, arguments)
   return cluster.query(name, arguments, { consistency = request.query.consistency })
 end
@@ -34,7 +35,7 @@ routes["GET /kv/:key"] = function(request)
   local item, err = query(request, "get", { key = request.params.key })
   if err then return answer(nil, err) end
   if not item then return failure("not_found", "there is no such key") end
-  -- Never text/html: browsers must not run what clients have stored.
+  -- The type is never text/html, because browsers must not run what clients have stored.
   local kind = utf8.len(item.value) and "text/plain; charset=utf-8" or "application/octet-stream"
   return 200, item.value, { ["x-revision"] = item.revision, ["content-type"] = kind }
 end
@@ -54,7 +55,7 @@ routes["POST /kv/:key/cas"] = function(request)
   return cluster.relay("cas", { key = request.params.key, expected = change.expected, value = change.value })
 end
 
--- ?prefix=a&limit=10, and &after=LAST_KEY for the next page.
+-- The parameters are as in ?prefix=a&limit=10, and &after=LAST_KEY for the next page.
 routes["GET /kv"] = function(request)
   local limit = math.tointeger(tonumber(request.query.limit or 100))
   if not limit or limit < 1 then return failure("bad_request", "limit is a whole number from 1") end

@@ -39,7 +39,7 @@ function fsm.commands.append(state, command, ctx)
   return write(state, command.key, (item and item.value or "") .. command.value, ctx)
 end
 
--- Writes only if the current value is `expected`; nil: only if there is no value.
+-- Writes only if the current value is `expected`. Without `expected`, writes only if there is no value.
 function fsm.commands.cas(state, command, ctx)
   local item = state.items[command.key]
   local value = item and item.value

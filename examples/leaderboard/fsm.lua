@@ -10,12 +10,12 @@ fsm.arguments = {
   top = { n = "integer", from = "integer" },
 }
 
-local function place(state, player) return key(-state.scores[player], player) end
+local function index_key(state, player) return key(-state.scores[player], player) end
 
 -- A player's rank and score, or nothing.
 function fsm.queries.player(state, query)
   local player, score = query.player, state.scores[query.player]
-  return score and { rank = rank(state.order, place(state, player)), player = player, score = score }
+  return score and { rank = rank(state.order, index_key(state, player)), player = player, score = score }
 end
 
 -- `n` players, beginning at the rank `from`.
@@ -32,7 +32,7 @@ end
 function fsm.commands.remove(state, command)
   local score = state.scores[command.player]
   if not score then return nil end
-  state.order[place(state, command.player)] = nil
+  state.order[index_key(state, command.player)] = nil
   state.scores[command.player] = nil
   return score
 end
@@ -44,7 +44,7 @@ function fsm.commands.score(state, command)
     return nil, { code = "bad_request", message = "give a player, and at most a million points" }
   end
   state.scores[player] = (fsm.commands.remove(state, command) or 0) + points
-  state.order[place(state, player)] = player
+  state.order[index_key(state, player)] = player
   return fsm.queries.player(state, command)
 end
 

@@ -25,14 +25,14 @@ return {
 
   invariants = {
     indexed = function(state)
-      local places, players, above = {}, 0, math.huge
-      for place in pairs(state.order) do places[#places + 1] = place end
+      local index_keys, players, above = {}, 0, math.huge
+      for index_key in pairs(state.order) do index_keys[#index_keys + 1] = index_key end
       for _ in pairs(state.scores) do players = players + 1 end
-      if #places ~= players then return false, ("%d places for %d players"):format(#places, players) end
-      table.sort(places)
-      for _, place in ipairs(places) do
-        local score = state.scores[state.order[place]]
-        if not score or score > above then return false, state.order[place] .. " is in the wrong place" end
+      if #index_keys ~= players then return false, ("%d index entries for %d players"):format(#index_keys, players) end
+      table.sort(index_keys)
+      for _, index_key in ipairs(index_keys) do
+        local score = state.scores[state.order[index_key]]
+        if not score or score > above then return false, state.order[index_key] .. " has the wrong rank" end
         above = score
       end
       return true

@@ -73,9 +73,9 @@ local function add(state, ctx, wanted, timeout_ms)
   state.waiters[id] = wanted
   if not state.queues then state.queues = {} end
   for _, name in ipairs(wanted.names) do
-    local place = key(wanted.database, wanted.kind, name)
-    if not state.queues[place] then state.queues[place] = {} end
-    state.queues[place][id] = true
+    local queue_key = key(wanted.database, wanted.kind, name)
+    if not state.queues[queue_key] then state.queues[queue_key] = {} end
+    state.queues[queue_key][id] = true
   end
   set_timer(state, ctx, id, timeout_ms > 0 and math.min(timeout_ms, KEEP_MS) + COLLECT_MS or KEEP_MS)
   return id
@@ -84,10 +84,10 @@ end
 local function leave_queues(state, id)
   local waiter, queues = state.waiters[id], state.queues
   for _, name in ipairs(waiter.names) do
-    local place = key(waiter.database, waiter.kind, name)
-    local queue = queues[place]
+    local queue_key = key(waiter.database, waiter.kind, name)
+    local queue = queues[queue_key]
     if queue then queue[id] = nil end
-    if queue and count(queue) == 0 then queues[place] = nil end
+    if queue and count(queue) == 0 then queues[queue_key] = nil end
   end
   if count(queues) == 0 then state.queues = nil end
 end
@@ -117,21 +117,21 @@ local function offer(state, ctx, id, name)
   return true
 end
 
-local function next_in_queue(state, place, after)
-  local queue = state.queues and state.queues[place]
+local function next_in_queue(state, queue_key, after)
+  local queue = state.queues and state.queues[queue_key]
   return queue and (at(queue, after and count(queue, { to = after }) + 1 or 1))
 end
 
 -- Ends a command that has signaled keys. A waiter that moves an item may signal more.
 function blocking.serve(state, ctx)
   while state.signaled do
-    local places = {}
-    for place, serial in pairs(state.signaled) do places[serial] = place end
+    local queue_keys = {}
+    for queue_key, serial in pairs(state.signaled) do queue_keys[serial] = queue_key end
     state.signaled = nil
-    for _, place in ipairs(places) do
-      local _, kind, name = unkey(place)
-      local id = next_in_queue(state, place)
-      while id and (offer(state, ctx, id, name) or kind == "stream") do id = next_in_queue(state, place, id) end
+    for _, queue_key in ipairs(queue_keys) do
+      local _, kind, name = unkey(queue_key)
+      local id = next_in_queue(state, queue_key)
+      while id and (offer(state, ctx, id, name) or kind == "stream") do id = next_in_queue(state, queue_key, id) end
     end
   end
 end
@@ -170,8 +170,8 @@ end
 
 -- The keys of whole databases have moved. `moves` maps a database to the one that has its keys now, or to false.
 function blocking.moved(state, moves)
-  for place in pairs(state.queues or {}) do
-    local database, kind, name = unkey(place)
+  for queue_key in pairs(state.queues or {}) do
+    local database, kind, name = unkey(queue_key)
     if moves[database] ~= nil then keyspace.signal(state, database, name, kind) end
   end
   for _, waiter in pairs(state.waiters) do

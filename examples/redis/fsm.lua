@@ -1,4 +1,5 @@
--- Redis 7.0 as a state machine. Each family of commands has a file, in which the commands are in alphabetical order.
+-- Redis 7.0 as a state machine. Each family of commands has a file in commands/, with the commands in alphabetical
+-- order.
 local blocking = require "blocking"
 local keyspace = require "keyspace"
 local registry = require "registry"

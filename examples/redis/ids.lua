@@ -7,7 +7,7 @@ local pack, unpack = string.pack, string.unpack
 
 function ids.of(ms, sequence) return pack(">i8i8", ms, sequence) end
 
--- The time and the sequence number. Those from 2^63 on are negative in Lua.
+-- Returns the time and the sequence number of an id. Those from 2^63 on are negative in Lua.
 function ids.parts(id) return unpack(">i8i8", id) end
 
 local function digits_of(number)
@@ -39,7 +39,7 @@ local function unsigned(text)
   return (tonumber(digits:sub(1, -2)) or 0) * 10 + tonumber(digits:sub(-1))
 end
 
--- The id in a text, or nil. `sequence` (0) is for a text that has only a time.
+-- Returns the id in a text, or nil. `sequence` (default 0) is used if the text has only a time.
 function ids.read(text, sequence)
   local first, dash, second = text:match "^([^-\0]*)(%-?)([^\0]*)"
   local ms = #text < 128 and unsigned(first)
@@ -51,18 +51,18 @@ function ids.parse(text, sequence)
   return ids.read(text, sequence) or parse.fail "Invalid stream ID specified as stream command argument"
 end
 
--- Also takes "-" and "+".
+-- Reads an id, or "-" and "+" for the least and the greatest id.
 function ids.bound(text, sequence)
   return text == "-" and ids.MIN or text == "+" and ids.MAX or ids.parse(text, sequence)
 end
 
--- The first id of a range. "(" excludes the id that follows it.
+-- Reads the first id of a range. "(" excludes the id that follows it.
 function ids.start(text)
   if not text:find "^%(." then return ids.bound(text, 0) end
   return after(ids.parse(text:sub(2), 0)) or parse.fail "invalid start ID for the interval"
 end
 
--- The last id of a range.
+-- Reads the last id of a range.
 function ids.stop(text)
   if not text:find "^%(." then return ids.bound(text, -1) end
   return before(ids.parse(text:sub(2), -1)) or parse.fail "invalid end ID for the interval"

@@ -36,27 +36,27 @@ end
 
 local function wrong_type() parse.fail("Operation against a key holding the wrong kind of value", "WRONGTYPE") end
 
--- The string under this name, or nil. Raises if the key has another type.
+-- Returns the string under this name, or nil. Raises if the key has another type.
 function keyspace.text(state, database, name)
   local value = state[DATABASES[database]][name]
   if value and type(value) ~= "string" then wrong_type() end
   return value
 end
 
--- The items of the value under this name and the value itself, or nil. Raises if the key has another type.
+-- Returns the items of the value under this name and the value itself, or nil. Raises if the key has another type.
 function keyspace.find(state, database, name, kind)
   local value = state[DATABASES[database]][name]
   if not value then return nil end
   return value[kind] or wrong_type(), value
 end
 
--- The items of the value under this name; nil if there is none, or if it has another type.
+-- Returns the items of the value under this name, or nil if there is none or it has another type.
 function keyspace.items(state, database, name, kind)
   local value = state[DATABASES[database]][name]
   return value and value[kind]
 end
 
--- The command that counts the items of a value: HLEN, LLEN and so on.
+-- Makes the command that counts the items of a value: HLEN, LLEN and so on.
 function keyspace.counter(kind)
   return function(state, args, _, database)
     local items = keyspace.find(state, database, args[1], kind)
@@ -64,7 +64,7 @@ function keyspace.counter(kind)
   end
 end
 
--- A list of `size` values of a table, from the one at position `first` on. `step` is 1 or -1.
+-- Returns a list of `size` values of a table, from the one at position `first` on. `step` is 1 or -1.
 function keyspace.slice(items, first, size, step)
   if size <= 0 then return {} end
   local start, value = at(items, first)
@@ -77,7 +77,7 @@ function keyspace.slice(items, first, size, step)
   return values
 end
 
--- A list of random keys of a table: at most `size` different ones, or exactly -size that may repeat.
+-- Returns a list of random keys of a table: at most `size` different ones, or exactly -size that may repeat.
 function keyspace.sample(items, size)
   local length, chosen, swapped = count(items), {}, {}
   for i = 1, size < 0 and -size or math.min(size, length) do
@@ -101,11 +101,11 @@ end
 -- key by key in the order of these calls (blocking.lua).
 function keyspace.signal(state, database, name, kind)
   local queues = state.queues
-  local place = queues and key(database, kind, name)
-  if not (place and queues[place]) then return end
+  local queue_key = queues and key(database, kind, name)
+  if not (queue_key and queues[queue_key]) then return end
   if not state.signaled then state.signaled = {} end
   local signaled = state.signaled
-  signaled[place] = signaled[place] or count(signaled) + 1
+  signaled[queue_key] = signaled[queue_key] or count(signaled) + 1
 end
 
 local changed, signal = keyspace.changed, keyspace.signal

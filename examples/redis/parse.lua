@@ -39,13 +39,13 @@ function parse.integer(text, message)
   return COMMON[text] or to_integer(text) or fail(message or "value is not an integer or out of range")
 end
 
-function parse.between(text, least, most, message)
+function parse.between(text, min, max, message)
   local number = parse.integer(text, message)
-  if number >= least and number <= most then return number end
-  fail(message or ("value is out of range, value must between %d and %d"):format(least, most))
+  if number >= min and number <= max then return number end
+  fail(message or ("value is out of range, value must between %d and %d"):format(min, max))
 end
 
-function parse.at_least(text, least, message) return parse.between(text, least, math.maxinteger, message) end
+function parse.at_least(text, min, message) return parse.between(text, min, math.maxinteger, message) end
 
 function parse.count(text) return parse.at_least(text, 0, "value is out of range, must be positive") end
 
@@ -93,8 +93,8 @@ end
 
 -- Milliseconds since 1970, from a number of `unit` milliseconds after `base`.
 function parse.time(number, unit, base, command)
-  local most = math.maxinteger // unit
-  if number > most or unit > 1 and number < -most or number * unit > math.maxinteger - base then
+  local max = math.maxinteger // unit
+  if number > max or unit > 1 and number < -max or number * unit > math.maxinteger - base then
     fail(("invalid expire time in '%s' command"):format(command))
   end
   return number * unit + base
@@ -127,12 +127,12 @@ function parse.multiple_pop(args, first, sides)
   local size = parse.at_least(args[first], 1, "numkeys should be greater than 0")
   if size >= #args - first then parse.syntax() end
   local last = first + size
-  local side, most = sides[args[last + 1]:upper()] or parse.syntax(), nil
+  local side, limit = sides[args[last + 1]:upper()] or parse.syntax(), nil
   for i = last + 2, #args, 2 do
-    if most or args[i]:upper() ~= "COUNT" or not args[i + 1] then parse.syntax() end
-    most = parse.at_least(args[i + 1], 1, "count should be greater than 0")
+    if limit or args[i]:upper() ~= "COUNT" or not args[i + 1] then parse.syntax() end
+    limit = parse.at_least(args[i + 1], 1, "count should be greater than 0")
   end
-  return parse.words(args, first + 1, last), side, most or 1
+  return parse.words(args, first + 1, last), side, limit or 1
 end
 
 -- The count of HRANDFIELD and ZRANDMEMBER, and whether `word` follows it.

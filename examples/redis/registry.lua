@@ -39,7 +39,7 @@ function registry.subcommands(name, rows)
   end
 end
 
--- Returns the row for a request that the door has not checked, or raises.
+-- Returns the row for a request that the Redis port has not checked, or raises.
 function registry.check(name, args)
   local row = registry.commands[name]
   local good = row and type(args) == "table" and registry.fits(row.arity, #args + 1)

@@ -35,7 +35,7 @@ local function set_at(glob, i)
   return members[1] and "[" .. literal(table.concat(members)) .. "]" or "[^\0-\255]", i
 end
 
--- A function that tells whether a name matches Redis' pattern, and the prefix that all such names have.
+-- Returns a function that says whether a name matches Redis' pattern, and the prefix that all such names have.
 function scanning.matcher(glob)
   local parts, i = { "" }, 1 -- the Lua patterns between the stars
   while i <= #glob do
@@ -72,7 +72,7 @@ function scanning.check_cursor(text)
   if not digits or too_large or text == "+" or text == "-" then parse.fail "invalid cursor" end
 end
 
--- The options after the cursor, which is args[first]. Only SCAN, whose cursor comes first, takes a type.
+-- Reads the options after the cursor, which is args[first]. Only SCAN, whose cursor comes first, takes a type.
 function scanning.options(args, first)
   local options = { cursor = args[first], size = 10, glob = "*" }
   for i = first + 1, #args, 2 do

@@ -13,7 +13,7 @@ local calls = {}
 local commands, fits, strings = registry.commands, registry.fits, lua51.strings
 local type, math_type, tointeger, null = type, math.type, math.tointeger, null
 
-local DEPTH_MAX = 20 -- of tables in a reply
+local DEPTH_MAX = 20 -- how deeply the tables of a reply may nest
 local OF_THE_DOOR = {}
 for name in ([[AUTH CLIENT COMMAND CONFIG DISCARD HELLO INFO MULTI PSUBSCRIBE PUBSUB PUNSUBSCRIBE QUIT READONLY
   READWRITE RESET SUBSCRIBE UNSUBSCRIBE UNWATCH WAIT]]):gmatch "%S+" do
@@ -30,7 +30,7 @@ function calls.raise(message) error(refusal(message)) end
 
 local raise = calls.raise
 
--- A string or a number as a string; nil for other values.
+-- Returns a string or a number as a string, and nil for other values.
 function calls.text(value)
   if type(value) == "number" then return value ~= value and "-nan" or ("%.14g"):format(value) end
   return type(value) == "string" and value or nil
@@ -93,7 +93,7 @@ end
 
 local to_reply
 
--- The reply for a table that is not a list; nil for a list.
+-- Returns the reply for a table that is not a list, and nil for a list.
 local function to_named(value, resp, depth)
   if type(value.err) == "string" then return { err = line_of(trimmed(value.err)) } end
   if type(value.ok) == "string" then return { ok = line_of(value.ok) } end
@@ -131,7 +131,7 @@ function to_reply(value, resp, depth)
   return list
 end
 
--- The text of what a script has raised.
+-- Returns the text of the error that a script has raised.
 function calls.error_text(problem)
   if type(problem) ~= "table" then return line_of("ERR " .. (calls.text(problem) or tostring(problem))) end
   return line_of(calls.text(problem.err) or "ERR unknown error")
@@ -204,7 +204,7 @@ for name, row in pairs(commands) do
   if not (row.noscript or row.blocks) then UNCHECKED[name], UNCHECKED[name:lower()] = row, row end
 end
 
--- redis.call or redis.pcall. `failed` gets the error.
+-- Makes redis.call or redis.pcall. `failed` is called with the error.
 local function caller(failed)
   return lua51.caller(UNCHECKED, run_checked, function(run, done, reply)
     if done then return to_value(reply, run.resp) end
@@ -226,7 +226,7 @@ function redis.log(_, level, ...)
   if level >= 2 then log(table.concat(strings(...) or {}, " ")) end
 end
 
--- A library has only so much while it loads.
+-- While a library loads, its table `redis` has only these members.
 calls.loading = {}
 for name, value in pairs(redis) do calls.loading[name] = value end
 

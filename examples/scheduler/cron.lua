@@ -8,7 +8,7 @@ local DAY = 86400
 
 local function refuse(text, ...) error { code = "bad_request", message = text:format(...) } end
 
--- The values that a field allows, as the bits of an integer.
+-- Returns the values that a field allows, as the bits of an integer.
 local function allowed(text, name, least, most)
   local bits = 0
   for part in (text .. ","):gmatch "(.-)," do
@@ -37,7 +37,7 @@ end
 
 local function has(bits, value) return bits >> value & 1 == 1 end
 
--- The first matching second of a day, not before `second`.
+-- Returns the first matching second of a day, not before `second`.
 local function time_of_day(cron, second)
   while second < DAY do
     local unit = not has(cron.hour, second // 3600) and 3600 or not has(cron.minute, second // 60 % 60) and 60 or 1
@@ -48,7 +48,7 @@ end
 
 local function leap_years_until(year) return year // 4 - year // 100 + year // 400 end
 
--- The first time after `time_ms` that the line names. Both are milliseconds since 1970.
+-- Returns the first time after `time_ms` that the line names. Both are milliseconds since 1970.
 return function(line, time_ms)
   local cron, start = parse(line), time_ms // 1000 + 1
   local today = start // DAY

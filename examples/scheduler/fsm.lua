@@ -5,7 +5,7 @@ local fsm = { version = 1, commands = {}, queries = {} }
 
 local ATTEMPTS = 5
 
--- A schedule has at most one call under way. `due` has the names of those whose call can be made now, oldest first.
+-- A schedule has at most one call in progress. `due` has the names of those whose call can be made now, oldest first.
 function fsm.init() return { schedules = {}, due = {} } end
 
 fsm.arguments = {
@@ -41,19 +41,20 @@ function fsm.commands.set(state, command, ctx)
   return schedule.time
 end
 
--- A schedule's timer.
+-- A schedule's timer runs this command.
 function fsm.commands.wake(state, command, ctx)
   if not ctx.due then return nil, { code = "bad_request", message = "only a timer calls this command" } end
   local schedule = state.schedules[command.name]
   schedule.timer, state.due[key(schedule.time, command.name)] = nil, command.name
 end
 
--- The task reports a call. A failed one is tried again after 1, 2, 4 and 8 seconds. False: it is no longer due.
+-- The task reports a call. A failed one is tried again after 1, 2, 4 and 8 seconds. Returns false if the call is no
+-- longer due.
 function fsm.commands.called(state, command, ctx)
-  local place = key(command.time or 0, command.name or "")
-  local schedule = state.due[place] and state.schedules[command.name]
+  local due_key = key(command.time or 0, command.name or "")
+  local schedule = state.due[due_key] and state.schedules[command.name]
   if not schedule then return false end
-  state.due[place], schedule.failure = nil, command.failure
+  state.due[due_key], schedule.failure = nil, command.failure
   if command.failure and schedule.attempt < ATTEMPTS then
     schedule.timer = ctx.after(500 << schedule.attempt, "wake", { name = command.name })
     schedule.attempt = schedule.attempt + 1
@@ -64,7 +65,7 @@ function fsm.commands.called(state, command, ctx)
   return true
 end
 
--- The call that has been due for longest, or false.
+-- Returns the call that has been due for longest, or false.
 function fsm.queries.due(state)
   local _, name = at(state.due, 1)
   if not name then return false end

@@ -7,8 +7,8 @@ local HOME = "a" -- the zone nearest to the clients, where the leader should be
 
 local policy = {}
 
--- A witness only keeps the log. It never votes.
-local function is_witness(server) return server.labels.role == "witness" end
+-- A server with the label role=replica only keeps a copy. It never votes.
+local function is_replica(server) return server.labels.role == "replica" end
 
 function policy.admit(server, view)
   if not server.zone then return nil, "it has no zone: start it with --label zone=NAME" end
@@ -16,22 +16,22 @@ function policy.admit(server, view)
   return "learner"
 end
 
--- The default policy promotes the best learner that is ready. This marks witnesses as not promotable first; the view
+-- The default policy promotes the best learner that is ready. This marks replicas as not promotable first; the view
 -- may be changed.
 function policy.promote(server, view)
   for _, learner in ipairs(view.learners) do
-    if is_witness(learner) then learner.promotable = false end
+    if is_replica(learner) then learner.promotable = false end
   end
   return default.promote(server, view)
 end
 
--- Not at night, when nobody is there to start a replacement. view.time is UTC.
+-- No server is removed at night, when nobody is there to start a replacement. view.time is UTC.
 function policy.evict(server, view)
   local hour = view.time // 3600 % 24
   return hour >= 7 and hour < 19 and default.evict(server, view)
 end
 
--- If the leader is outside the home zone: the voter there that has been stable for longest.
+-- If the leader is outside the home zone, this returns the voter there that has been stable for longest.
 function policy.prefer_leader(view)
   local best
   for _, server in ipairs(view.voters) do

@@ -248,7 +248,7 @@ describe("a change of voters", function()
   end)
 
   cluster.it("is asked of a member, not of a node that hangs or has not joined yet", function()
-    local blank <close> = fake_node(function(method)
+    local unjoined <close> = fake_node(function(method)
       return method == "members" and {} or { id = "n9", role = "uninitialized", leader = "" }
     end)
     local node <close> = fake_node(function(method)
@@ -256,12 +256,12 @@ describe("a change of voters", function()
       return method == "status" and { id = "n1", role = "leader", leader = "n1" } or { index = 43 }
     end)
     local hangs <close> = fake_node(nil, "")
-    local addresses = table.concat({ hangs.address, blank.address, node.address }, ",")
+    local addresses = table.concat({ hangs.address, unjoined.address, node.address }, ",")
     local code, text = run("member", "remove", "n4", "--yes", "--addr", addresses)
     assert.are.equal(0, code)
     assert.is_truthy(text:find("n4 is removed\n", 1, true), text)
     for _, words in ipairs { { "member", "list" }, { "member", "remove", "n4", "--yes" } } do
-      table.insert(words, "--addr=" .. blank.address .. "," .. blank.address)
+      table.insert(words, "--addr=" .. unjoined.address .. "," .. unjoined.address)
       code, text = run(table.unpack(words))
       assert.are.same({ 1, "moonclave: member " .. words[2] .. ": n9 has not joined a cluster yet: ask a member, " ..
         "with --addr HOST:PORT\n" }, { code, text })

@@ -480,13 +480,13 @@ describe("moonclave repair recover", function()
     assert.is_truthy(text:find("not later than n2", 1, true), text)
   end))
 
-  it("refuses what has no say: blank, removed or damaged ones", with_folder(function(folder, top)
-    folder_with(top .. "/blank", {}, { cluster = 0 })
+  it("refuses folders that are uninitialized, removed or damaged", with_folder(function(folder, top)
+    folder_with(top .. "/new", {}, { cluster = 0 })
     folder_with(top .. "/removed", { { type = 1, payload = configuration_of({ CLUSTER_OF_THREE[2] }, 0) } })
     folder_of(folder, 9)
     os.remove(folder .. "/moonclave.db-wal")
     flip(folder .. "/moonclave.db", "v003")
-    for _, row in ipairs { { 1, "never a member", top .. "/blank" }, { 1, "that node was removed", top .. "/removed" },
+    for _, row in ipairs { { 1, "never a member", top .. "/new" }, { 1, "that node was removed", top .. "/removed" },
       { 70, "moonclave repair doctor", folder } } do
       local before = contents(row[3])
       local code, text = recover(row[3], "--yes")

@@ -69,15 +69,15 @@ describe("moonclave top", function()
     for _ = chosen, target - 1 do keys "Down" end
     sees("\n> n" .. target .. " ")
     keys "t"
-    sees(("\nhand leadership to n%d%%? %%[y/N%%]"):format(target))
+    sees(("\ntransfer leadership to n%d%%? %%[y/N%%]"):format(target))
     keys "n"
     sees "x remove   q quit"
     keys "t"
-    sees "hand leadership to"
+    sees "transfer leadership to"
     keys "y"
     text = sees(("leader n%d "):format(target))
     assert.matches("1 election seen", text)
-    sees(("hand leadership to n%d: done"):format(target))
+    sees(("transfer leadership to n%d: done"):format(target))
     assert.equal("n" .. target, c:leader())
     keys "x"
     sees(("\nremove n%d%%? 2 voters stay, 2 answer, 2 must %%[y/N%%]"):format(target))

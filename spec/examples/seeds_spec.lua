@@ -8,13 +8,13 @@ local MISTAKES = {
   { "locks", "expires early", "name, lease.ends)", "name, ctx.time + 1)", "model" },
   { "locks", "repeats tokens", "token = ctx.index", "token = 1", "model" },
   { "bank", "ignores a failed credit", "book(state, command.to,", "pcall(book, state, command.to,", "conserved" },
-  { "leaderboard", "leaves old places", "state.order[place(state, command.player)] = nil", "", "indexed" },
+  { "leaderboard", "leaves old index entries", "state.order[index_key(state, command.player)] = nil", "", "indexed" },
   { "queue", "leaves a taken job ready", "state.ready[id] = nil", "", "one_place" },
   { "queue", "accepts a late ack", ' or job.status ~= "taken"', "", "one_place" },
   { "scheduler", "calls a removed schedule", "  state.due[key(schedule.time, command.name)] = nil", "", "alive" },
   { "redis", "hides writes from WATCH", "watched[key(database, name)] = nil", "", "model", "keyspace.lua" },
   { "redis", "leaves old scores", "order[key(old, member)], updated = nil,", "updated =", "scores_ordered",
-    "sorted_sets.lua" },
+    "commands/sorted_sets.lua" },
 }
 
 describe("under the simulator's faults", function()
@@ -32,7 +32,7 @@ describe("under the simulator's faults", function()
       local temporary <close> = shell.folder()
       local folder = temporary.path
       local path = folder .. "/" .. (file or "fsm.lua")
-      shell.must("cp examples/%s/*.lua %s", app, shell.quote(folder))
+      shell.must("cp -r examples/%s/. %s", app, shell.quote(folder))
       local text, found = shell.read(path):gsub(right:gsub("%p", "%%%0"), wrong)
       assert.equal(1, found)
       shell.write(path, text)

@@ -45,15 +45,15 @@ describe("the zones example", function()
       decided(three(1, more), { server = server("n10", "b") }))
   end)
 
-  it("promotes by the default's rules, and witnesses never", function()
+  it("promotes by the default's rules, and replicas never", function()
     local learner = { role = "learner", promotable = true }
     assert.are.equal("promote n4", decided(three(1, { server("n4", "d", learner) })))
     assert.are.equal("", decided(three(1, { server("n4", "a", learner) }))) -- zone a would hold the quorum
-    learner.labels = { zone = "d", role = "witness" }
-    local witness = server("n4", "d", learner)
-    assert.are.equal("", decided(three(1, { witness })))
+    learner.labels = { zone = "d", role = "replica" }
+    local replica = server("n4", "d", learner)
+    assert.are.equal("", decided(three(1, { replica })))
     local other = server("n5", "e", { role = "learner", promotable = true })
-    assert.are.equal("promote n5", decided(three(1, { witness, other })))
+    assert.are.equal("promote n5", decided(three(1, { replica, other })))
   end)
 
   it("removes the dead by day", function()

@@ -5,7 +5,7 @@ local registry = require "registry"
 
 local command, query, fail, text_of = registry.command, registry.query, parse.fail, keyspace.text
 
-local ONES = { [0] = 0 } -- in each byte
+local ONES = { [0] = 0 } -- the number of bits that are set in each byte
 for byte = 1, 255 do ONES[byte] = ONES[byte >> 1] + (byte & 1) end
 
 -- With a `width`, "#3" is the offset of the fourth field of that width.
@@ -35,10 +35,10 @@ local function write(text, offset, width, number)
   return text:sub(1, first - 1) .. string.char(table.unpack(bytes)) .. text:sub(last + 1)
 end
 
--- The bits in one step of an index.
+-- Returns how many bits one step of an index stands for.
 local function unit_of(word) return not word and 8 or ({ BYTE = 8, BIT = 1 })[word:upper()] or parse.syntax() end
 
--- The offsets of the first and the last bit of a range.
+-- Returns the offsets of the first and the last bit of a range.
 local function bits_between(text, start, stop, unit)
   local length = #text * 8 // unit
   local first, size = parse.span(start, math.max(stop, -length), length)
@@ -50,7 +50,7 @@ end
 local OVERFLOWS = { WRAP = true, SAT = true, FAIL = true }
 local WORDS_AFTER = { GET = 2, SET = 3, INCRBY = 3, OVERFLOW = 1 }
 
--- The operations of BITFIELD, and the bytes that their writes need.
+-- Returns the operations of BITFIELD, and the number of bytes that their writes need.
 local function operations_of(args)
   local operations, overflow, size, i = {}, "WRAP", 0, 2
   while args[i] do
@@ -83,15 +83,15 @@ local function wrapped(field, number)
   return (number & (1 << field.width) - 1 ~ sign) - sign
 end
 
--- The new value of a field, or false if it overflows and must not.
+-- Returns the new value of a field, or false if it overflows and must not.
 local function value_after(field, old)
-  local most = (1 << field.width - (field.signed and 1 or 0)) - 1
-  local least, base = field.signed and -most - 1 or 0, field.adds and old or 0
+  local max = (1 << field.width - (field.signed and 1 or 0)) - 1
+  local min, base = field.signed and -max - 1 or 0, field.adds and old or 0
   local sum, rises = base + field.number, field.number >= 0
-  if sum >= least and sum <= most and (sum >= base) == rises then return sum end
+  if sum >= min and sum <= max and (sum >= base) == rises then return sum end
   if field.overflow == "WRAP" then return wrapped(field, sum) end
-  local seems_large = not field.adds and (not field.signed or most - sum < 0) -- as Redis' 64 bits wrap around
-  return field.overflow == "SAT" and ((rises or seems_large) and most or least)
+  local seems_large = not field.adds and (not field.signed or max - sum < 0) -- as Redis' 64 bits wrap around
+  return field.overflow == "SAT" and ((rises or seems_large) and max or min)
 end
 
 local function bitfield(state, args, database, writes)

@@ -20,7 +20,7 @@ local find, OK = keyspace.find, keyspace.OK
 local UNKNOWN = -1
 local WAITER_COUNT = 1000 -- the most entries that a waiting client gets if it has given no COUNT
 
--- The group and its stream's value.
+-- Returns the group and its stream's value.
 local function group_of(state, database, name, group_name, where)
   local entries, value = find(state, database, name, "stream")
   local group = entries and value.groups[group_name]
@@ -37,7 +37,7 @@ local function has_gaps_from(value, id)
   return first and value.deleted >= first and value.deleted >= id
 end
 
--- How many entries were added up to this id, if the stream can tell.
+-- Returns how many entries were added up to this id, if the stream knows that.
 local function added_until(value, id)
   local first, length = at(value.stream, 1), count(value.stream)
   if value.added == 0 or id == value.last or not first and id < value.last then return value.added end
@@ -77,7 +77,7 @@ local function assign(group, id, consumer, time, deliveries)
   group.consumers[consumer].pending[id] = true
 end
 
--- Whether entries that were given back are still in the stream.
+-- Are entries that were given back still in the stream?
 local function has_returned(value, group)
   for id in pairs(group.returned or {}) do
     if value.stream[id] then return true end
@@ -89,7 +89,7 @@ end
 local function deliver_returned(value, group, options, ctx)
   local list, returned = {}, group.returned
   for id in pairs(returned) do
-    if #list == options.most then return list end
+    if #list == options.limit then return list end
     returned[id] = nil
     if value.stream[id] and not options.forgets then assign(group, id, options.consumer, ctx.time, 1) end
     if value.stream[id] then append(list, streams.entry(id, value.stream[id])) end
@@ -100,8 +100,8 @@ end
 
 local function deliver_new(value, group, options, ctx)
   local list = group.returned and deliver_returned(value, group, options, ctx) or {}
-  if #list == options.most then return list end
-  for id, fields in range(value.stream, { after = group.last, limit = options.most and options.most - #list }) do
+  if #list == options.limit then return list end
+  for id, fields in range(value.stream, { after = group.last, limit = options.limit and options.limit - #list }) do
     local read = read_until(value, group, id)
     group.read, group.last = read and read + 1 or added_until(value, id), id
     if not options.forgets then assign(group, id, options.consumer, ctx.time, 1) end
@@ -112,7 +112,7 @@ end
 
 local function deliver_again(value, group, options, ctx, after)
   local list = {}
-  for id in range(group.consumers[options.consumer].pending, { after = after, limit = options.most }) do
+  for id in range(group.consumers[options.consumer].pending, { after = after, limit = options.limit }) do
     local fields, pending = value.stream[id], group.pending[id]
     if fields then pending.time, pending.deliveries = ctx.time, pending.deliveries + 1 end
     append(list, streams.entry(id, fields))
@@ -167,7 +167,7 @@ local function stream_for_xgroup(state, database, name)
     .. "Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically.")
 end
 
--- The values of ENTRIESREAD and MKSTREAM.
+-- Reads the options ENTRIESREAD and MKSTREAM.
 local function xgroup_options(args, creates)
   local read, makes, i = UNKNOWN, false, 5
   while args[i] do
@@ -240,14 +240,14 @@ local function stream_for_xinfo(state, database, name)
   return select(2, find(state, database, name, "stream")) or fail "no such key"
 end
 
-local function full_group(value, name, group, most)
+local function full_group(value, name, group, limit)
   local pending, consumers = {}, {}
-  for id, entry in range(group.pending, { limit = most }) do
+  for id, entry in range(group.pending, { limit = limit }) do
     append(pending, { ids.text(id), entry.consumer, entry.time, entry.deliveries })
   end
   for consumer_name, consumer in pairs(group.consumers) do
     local own = {}
-    for id in range(consumer.pending, { limit = most }) do
+    for id in range(consumer.pending, { limit = limit }) do
       append(own, { ids.text(id), group.pending[id].time, group.pending[id].deliveries })
     end
     append(consumers, { map = {
@@ -291,10 +291,10 @@ XINFO.STREAM = { -3, function(state, args, _, database)
   end
   local rest
   if args[3] then
-    local most, groups = parse.integer(args[5] or "10"), {}
-    most = most < 0 and 10 or most > 0 and most or nil
-    for name, group in pairs(value.groups) do append(groups, full_group(value, name, group, most)) end
-    rest = { "entries", streams.entries(entries, { limit = most }), "groups", groups }
+    local limit, groups = parse.integer(args[5] or "10"), {}
+    limit = limit < 0 and 10 or limit > 0 and limit or nil
+    for name, group in pairs(value.groups) do append(groups, full_group(value, name, group, limit)) end
+    rest = { "entries", streams.entries(entries, { limit = limit }), "groups", groups }
   else
     rest = {
       "groups", count(value.groups), "first-entry", streams.entries(entries, { limit = 1 })[1] or false,
@@ -323,20 +323,20 @@ end)
 
 command("XAUTOCLAIM", -6, function(state, args, ctx, database)
   local idle = parse.integer(args[4], "Invalid min-idle-time argument for XAUTOCLAIM")
-  local start, most, only_ids, i = ids.start(args[5]), 100, false, 6
+  local start, limit, only_ids, i = ids.start(args[5]), 100, false, 6
   while args[i] do
     local word = args[i]:upper()
     if word == "COUNT" and args[i + 1] then
-      most, i = parse.between(args[i + 1], 1, math.maxinteger // 16, "COUNT must be > 0"), i + 2
+      limit, i = parse.between(args[i + 1], 1, math.maxinteger // 16, "COUNT must be > 0"), i + 2
     else
       only_ids, i = word == "JUSTID" or parse.syntax(), i + 1
     end
   end
   local group, value = group_of(state, database, args[1], args[2])
-  local claimed, gone, looks = {}, {}, most * 10
+  local claimed, gone, scans_left = {}, {}, limit * 10
   for id, pending in range(group.pending, { from = start }) do
-    if looks == 0 or #claimed + #gone == most then return { ids.text(id), claimed, gone } end
-    looks = looks - 1
+    if scans_left == 0 or #claimed + #gone == limit then return { ids.text(id), claimed, gone } end
+    scans_left = scans_left - 1
     if not value.stream[id] then
       release(group, id)
       append(gone, ids.text(id))
@@ -351,7 +351,7 @@ end)
 
 local CLAIM_NUMBERS = { IDLE = true, TIME = true, RETRYCOUNT = true }
 
--- The ids of XCLAIM, and its options by their words. IDLE becomes a TIME.
+-- Returns the ids of XCLAIM, and its options by their words. IDLE becomes a TIME.
 local function claim_options(args, now)
   local wanted, options, i = {}, {}, 5
   while args[i] and ids.read(args[i]) do wanted[i - 4], i = ids.read(args[i]), i + 1 end
@@ -410,12 +410,12 @@ query("XPENDING", -3, function(state, args, ctx, database)
   if #args < 5 or #args > 8 then parse.syntax() end
   local i, idle, list = 3, 0, {}
   if args[3]:upper() == "IDLE" then i, idle = 5, parse.integer(args[4]) end
-  local most = parse.integer(args[i + 2] or parse.syntax())
+  local limit = parse.integer(args[i + 2] or parse.syntax())
   local from, to = ids.start(args[i]), ids.stop(args[i + 1])
   local group = group_of(state, database, args[1], args[2])
   local owner = not args[i + 3] and group or group.consumers[args[i + 3]]
   for id in range(owner and owner.pending or {}, { from = from, to = to }) do
-    if #list >= most then break end
+    if #list >= limit then break end
     local pending = group.pending[id]
     local waited = math.max(ctx.time - pending.time, 0)
     if waited >= idle then append(list, { ids.text(id), pending.consumer, waited, pending.deliveries }) end
@@ -446,6 +446,6 @@ command("XREADGROUP", -7, function(state, args, ctx, database)
   if found[1] then return { keyed = found } end
   if not options.timeout_ms then return keyspace.NONE end
   local wanted = { database = database, names = options.names, kind = "stream", group = options.group,
-    consumer = options.consumer, most = options.most or WAITER_COUNT, forgets = options.forgets }
+    consumer = options.consumer, limit = options.limit or WAITER_COUNT, forgets = options.forgets }
   return blocking.wait(wanted, options.timeout_ms)
 end, { blocks = true })

@@ -58,7 +58,7 @@ end
 
 local function in_order(_, hash) return hash.order and copy(hash.order) end
 
--- The names of all fields, and the table of their values.
+-- Returns the names of all fields, and the table of their values.
 local function all(state, database, name)
   local fields, hash = find(state, database, name, "hash")
   if not fields then return {} end

@@ -183,9 +183,9 @@ command("SWAPDB", 3, function(state, args)
   local a, b = int32(args[1], "invalid first DB index"), int32(args[2], "invalid second DB index")
   if check_database(a) == check_database(b) then return OK end
   local first, second, watched = keys_of(state, a), keys_of(state, b), state.watched
-  for place in pairs(watched or {}) do
-    local database, name = unkey(place)
-    if (database == a or database == b) and (first[name] or second[name]) then watched[place] = nil end
+  for watch_key in pairs(watched or {}) do
+    local database, name = unkey(watch_key)
+    if (database == a or database == b) and (first[name] or second[name]) then watched[watch_key] = nil end
   end
   state[DATABASES[a]], state[DATABASES[b]] = nil, nil
   state[DATABASES[a]], state[DATABASES[b]] = second, first

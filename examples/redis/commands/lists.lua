@@ -1,4 +1,4 @@
--- Lists: { list = { [place] = text } }. Places are integers in the order of the list, and may have gaps: at() finds the
+-- Lists: { list = { [slot] = text } }. Slots are integers in the order of the list, and may have gaps: at() finds the
 -- nth item in O(log n). A side is 1 for the left end and -1 for the right, as at() counts.
 local blocking = require "blocking"
 local keyspace = require "keyspace"
@@ -16,12 +16,12 @@ local BLOCKS = { blocks = true, noscript = true }
 
 local lists = {}
 
--- A new value with these texts.
+-- Returns a new value with these texts.
 function lists.of(texts) return { list = table.move(texts, 1, #texts, MIDDLE, {}) } end
 
 local function side_of(word) return SIDES[word:upper()] or parse.syntax() end
 
--- The place and the text at an index of Redis, or nil.
+-- Returns the slot and the text at an index of Redis, or nil.
 local function item_at(list, index)
   if index == math.maxinteger then return nil end
   return at(list, index < 0 and index or index + 1)
@@ -31,42 +31,42 @@ local function pusher(side, creates)
   return function(state, args, _, database)
     local list = find(state, database, args[1], "list")
     if not (list or creates) then return 0 end
-    local place = list and at(list, side) or MIDDLE
+    local slot = list and at(list, side) or MIDDLE
     list = list or keyspace.create(state, database, args[1], "list", EMPTY)
-    for i = 2, #args do list[place - side * (i - 1)] = args[i] end
+    for i = 2, #args do list[slot - side * (i - 1)] = args[i] end
     changed(state, database, args[1])
     return count(list)
   end
 end
 
 local function take(list, side)
-  local place, text = at(list, side)
-  list[place] = nil
+  local slot, text = at(list, side)
+  list[slot] = nil
   return text
 end
 
--- Takes one text, or a list of at most `most`.
-local function pop(state, database, name, list, side, most)
-  local taken = most and {} or take(list, side)
-  for i = 1, most and math.min(most, count(list)) or 0 do taken[i] = take(list, side) end
-  if most ~= 0 then changed(state, database, name, list) end
+-- Takes one text, or a list of at most `limit`.
+local function pop(state, database, name, list, side, limit)
+  local taken = limit and {} or take(list, side)
+  for i = 1, limit and math.min(limit, count(list)) or 0 do taken[i] = take(list, side) end
+  if limit ~= 0 then changed(state, database, name, list) end
   return taken
 end
 
 local function popper(name, side)
   return function(state, args, _, database)
     if args[3] then parse.arity(name) end
-    local most = args[2] and parse.count(args[2])
+    local limit = args[2] and parse.count(args[2])
     local list = find(state, database, args[1], "list")
-    if list then return pop(state, database, args[1], list, side, most) end
-    return most and keyspace.NONE
+    if list then return pop(state, database, args[1], list, side, limit) end
+    return limit and keyspace.NONE
   end
 end
 
-local function pop_first(state, database, names, side, most)
+local function pop_first(state, database, names, side, limit)
   for _, name in ipairs(names) do
     local list = find(state, database, name, "list")
-    if list then return { name, pop(state, database, name, list, side, most) } end
+    if list then return { name, pop(state, database, name, list, side, limit) } end
   end
 end
 
@@ -81,7 +81,7 @@ local function move(state, database, args, from, to)
   return text
 end
 
--- Iterates over places and texts, from one side.
+-- Iterates over slots and texts, from one side.
 local function from_side(list, side)
   if side == LEFT then return pairs(list) end
   return range(list, { reverse = true })
@@ -89,9 +89,9 @@ end
 
 -- ---- waiting ----
 
-local function pop_or_wait(state, database, names, side, most, timeout_ms)
-  return pop_first(state, database, names, side, most)
-    or blocking.wait({ database = database, names = names, kind = "list", side = side, most = most }, timeout_ms)
+local function pop_or_wait(state, database, names, side, limit, timeout_ms)
+  return pop_first(state, database, names, side, limit)
+    or blocking.wait({ database = database, names = names, kind = "list", side = side, limit = limit }, timeout_ms)
 end
 
 local function move_or_wait(state, database, args, side, to, timeout_ms)
@@ -114,16 +114,16 @@ local function take_for(state, waiter, name)
     local text = move(state, database, { name, waiter.target }, side, waiter.to)
     return text, { side = side, texts = { text }, target = waiter.target, to = waiter.to }
   end
-  local taken = pop(state, database, name, list, side, waiter.most)
-  return { name, taken }, { side = side, texts = waiter.most and copy(taken) or { taken } }
+  local taken = pop(state, database, name, list, side, waiter.limit)
+  return { name, taken }, { side = side, texts = waiter.limit and copy(taken) or { taken } }
 end
 
 -- Takes a moved item out of its target. Returns false if it is no longer there.
 local function recall(state, loan)
   local target = keyspace.items(state, loan.database, loan.target, "list")
-  for place, text in from_side(target or {}, loan.to) do
+  for slot, text in from_side(target or {}, loan.to) do
     if text == loan.texts[1] then
-      target[place] = nil
+      target[slot] = nil
       changed(state, loan.database, loan.target, target)
       return true
     end
@@ -148,8 +148,8 @@ command("BLMOVE", 6, function(state, args, _, database)
 end, BLOCKS)
 
 command("BLMPOP", -5, function(state, args, _, database)
-  local names, side, most = parse.multiple_pop(args, 2, SIDES)
-  return pop_or_wait(state, database, names, side, most, parse.timeout(args[1]))
+  local names, side, limit = parse.multiple_pop(args, 2, SIDES)
+  return pop_or_wait(state, database, names, side, limit, parse.timeout(args[1]))
 end, { blocks = true })
 
 command("BLPOP", -3, blocking_popper(LEFT), BLOCKS)
@@ -171,10 +171,10 @@ command("LINSERT", 5, function(state, args, _, database)
   local step = ({ BEFORE = -1, AFTER = 1 })[args[2]:upper()] or parse.syntax()
   local list = find(state, database, args[1], "list")
   if not list then return 0 end
-  for place, text in pairs(list) do
+  for slot, text in pairs(list) do
     if text == args[3] then
       local carried = args[4]
-      for following = place + step, step * math.maxinteger, step do -- the neighbours move up to the next gap
+      for following = slot + step, step * math.maxinteger, step do -- the neighbours move up to the next gap
         list[following], carried = carried, list[following]
         if not carried then break end
       end
@@ -198,7 +198,7 @@ end)
 command("LPOP", -2, popper("lpop", LEFT))
 
 query("LPOS", -3, function(state, args, _, database)
-  local nth, most, looks = 1, nil, 0
+  local nth, limit, scan_limit = 1, nil, 0
   for i = 3, #args, 2 do
     local word, value = args[i]:upper(), args[i + 1] or parse.syntax()
     if word == "RANK" then
@@ -208,9 +208,9 @@ query("LPOS", -3, function(state, args, _, database)
           .. "or use negative to start from the end of the list")
       end
     elseif word == "COUNT" then
-      most = parse.at_least(value, 0, "COUNT can't be negative")
+      limit = parse.at_least(value, 0, "COUNT can't be negative")
     elseif word == "MAXLEN" then
-      looks = parse.at_least(value, 0, "MAXLEN can't be negative")
+      scan_limit = parse.at_least(value, 0, "MAXLEN can't be negative")
     else
       parse.syntax()
     end
@@ -222,11 +222,11 @@ query("LPOS", -3, function(state, args, _, database)
       skips = skips - 1
     elseif text == args[2] then
       found[#found + 1] = nth > 0 and seen - 1 or count(list) - seen
-      if #found == (most or 1) then break end
+      if #found == (limit or 1) then break end
     end
-    if seen == looks then break end
+    if seen == scan_limit then break end
   end
-  return most and found or found[1]
+  return limit and found or found[1]
 end)
 
 command("LPUSH", -3, pusher(LEFT, true))
@@ -241,18 +241,18 @@ query("LRANGE", 4, function(state, args, _, database)
 end)
 
 command("LREM", 4, function(state, args, _, database)
-  local most, removed = parse.integer(args[2]), 0
+  local limit, removed = parse.integer(args[2]), 0
   local list = find(state, database, args[1], "list")
   if not list then return 0 end
-  local side, wanted = most < 0 and RIGHT or LEFT, args[3]
+  local side, wanted = limit < 0 and RIGHT or LEFT, args[3]
   local first, its_text = at(list, side)
-  if most == side and its_text == wanted then -- as in a queue, whose oldest job ends first
+  if limit == side and its_text == wanted then -- as in a queue, whose oldest job ends first
     list[first], removed = nil, 1
   else
-    for place, text in from_side(list, side) do
+    for slot, text in from_side(list, side) do
       if text == wanted then
-        list[place], removed = nil, removed + 1
-        if removed == most * side then break end
+        list[slot], removed = nil, removed + 1
+        if removed == limit * side then break end
       end
     end
   end

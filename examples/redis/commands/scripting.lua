@@ -19,7 +19,7 @@ for _, flag in ipairs(FLAGS) do IS_FLAG[flag] = true end
 local BAD_NAME =
   "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long"
 
--- The keys and the other arguments, which follow args[2].
+-- Returns the keys and the other arguments, which follow args[2].
 local function split(args, message)
   local size = parse.integer(args[2], message)
   if size > #args - 2 then fail "Number of keys can't be greater than number of args" end

@@ -1,4 +1,4 @@
--- Commands without keys. The door answers those that concern the connection, such as HELLO, SELECT and SUBSCRIBE.
+-- Commands without keys. The Redis port itself answers those about the connection, such as HELLO and SUBSCRIBE.
 local parse = require "parse"
 local registry = require "registry"
 

@@ -12,7 +12,7 @@ local EMPTY, NOTHING = { set = {} }, {}
 
 local sets = {}
 
--- The members of a small set of integers, which Redis lists by their values. Nil for any other set.
+-- Returns the members of a small set of integers, which Redis lists by their values; or nil for any other set.
 local function by_value(set)
   if count(set) > SMALL then return nil end
   local numbers = {}
@@ -44,15 +44,15 @@ end
 
 -- ---- operations on a list of tables whose keys are members; sorted sets use them too ----
 
--- The members of the first table that all others have, or that none has. Stops after `most`, unless that is 0.
-local function filter(list, in_others, most)
+-- Returns the members of the first table that all others have, or that none has. Stops after `limit`, unless that is 0.
+local function filter(list, in_others, limit)
   local result, size = {}, 0
   for member, value in pairs(list[1]) do
     local i = 2
     while list[i] and (list[i][member] ~= nil) == in_others do i = i + 1 end
     if not list[i] then
       result[member], size = value, size + 1
-      if size == most then break end
+      if size == limit then break end
     end
   end
   return result
@@ -60,9 +60,9 @@ end
 
 function sets.difference(list) return filter(list, false, 0) end
 
-function sets.intersection(list, most)
+function sets.intersection(list, limit)
   table.sort(list, function(a, b) return count(a) < count(b) end)
-  return filter(list, true, most)
+  return filter(list, true, limit)
 end
 
 function sets.union(list)
@@ -109,13 +109,13 @@ command("SDIFFSTORE", -3, storing(sets.difference))
 query("SINTER", -2, showing(sets.intersection))
 
 query("SINTERCARD", -3, function(state, args, _, database)
-  local size, most = parse.at_least(args[1], 1, "numkeys should be greater than 0"), 0
+  local size, limit = parse.at_least(args[1], 1, "numkeys should be greater than 0"), 0
   if size >= #args then parse.fail "Number of keys can't be greater than number of args" end
   for i = size + 2, #args, 2 do
     if args[i]:upper() ~= "LIMIT" or not args[i + 1] then parse.syntax() end
-    most = parse.at_least(args[i + 1], 0, "LIMIT can't be negative")
+    limit = parse.at_least(args[i + 1], 0, "LIMIT can't be negative")
   end
-  return count(sets.intersection(sets_of(state, database, args, 2, size + 1), most))
+  return count(sets.intersection(sets_of(state, database, args, 2, size + 1), limit))
 end)
 
 command("SINTERSTORE", -3, storing(sets.intersection))

@@ -8,7 +8,7 @@ local sets = require "commands.sets"
 local NOT_A_NUMBER = "One or more scores can't be converted into double"
 
 local function options_of(args, stores)
-  local options, i = { offset = 0, most = -1, gets = {} }, 2
+  local options, i = { offset = 0, limit = -1, gets = {} }, 2
   while args[i] do
     local word, value = args[i]:upper(), args[i + 1]
     if word == "ASC" or word == "DESC" then
@@ -16,7 +16,7 @@ local function options_of(args, stores)
     elseif word == "ALPHA" then
       options.alpha, i = true, i + 1
     elseif word == "LIMIT" and args[i + 2] then
-      options.offset, options.most, i = parse.integer(value), parse.integer(args[i + 2]), i + 3
+      options.offset, options.limit, i = parse.integer(value), parse.integer(args[i + 2]), i + 3
     elseif word == "STORE" and value and stores then
       options.store, i = value, i + 2
     elseif word == "BY" and value then
@@ -30,7 +30,7 @@ local function options_of(args, stores)
   return options
 end
 
--- What a pattern such as "weight_*" or "user_*->name" gives for an item, or false.
+-- Returns what a pattern such as "weight_*" or "user_*->name" gives for an item, or false.
 local function look_up(keys, pattern, item)
   if pattern == "#" then return item end
   local before, after = pattern:match "^([^*\0]*)%*(.*)"
@@ -74,7 +74,7 @@ local function sort(state, args, database, stores)
   end
   if not options.unsorted then order(keys, items, options) end
   local skipped, result = math.min(math.max(options.offset, 0), #items), {}
-  for i = skipped + 1, options.most < 0 and #items or skipped + math.min(options.most, #items - skipped) do
+  for i = skipped + 1, options.limit < 0 and #items or skipped + math.min(options.limit, #items - skipped) do
     for _, pattern in ipairs(options.gets[1] and options.gets or { "#" }) do
       result[#result + 1] = look_up(keys, pattern, items[i]) or options.store ~= nil and ""
     end

@@ -16,7 +16,7 @@ local SIDES = { MIN = MIN, MAX = MAX }
 local EMPTY, NOTHING = { zset = {}, order = {} }, {}
 local BLOCKS = { blocks = true, noscript = true }
 
--- A new value with these scores.
+-- Returns a new value with these scores.
 local function sorted_set_of(scores)
   local zset, order = {}, {}
   for member, score in pairs(scores) do zset[member], order[key(score, member)] = score + 0.0, member end
@@ -37,7 +37,7 @@ end
 
 local ADD_OPTIONS = { NX = true, XX = true, GT = true, LT = true, CH = true, INCR = true }
 
--- The options of ZADD, and the position of its first score.
+-- Returns the options of ZADD, and the position of its first score.
 local function add_options(args, increases)
   local options, first = increases and { INCR = true } or NOTHING, 2
   if #args == 3 and not args[2]:find "^%a" then return options, first end
@@ -84,17 +84,17 @@ end
 local function remove_at(state, database, name, value, position, size)
   local scores, order, removed = value.zset, value.order, {}
   for i = 1, size do
-    local place, member = at(order, position)
+    local order_key, member = at(order, position)
     removed[2 * i - 1], removed[2 * i] = member, scores[member]
-    order[place], scores[member] = nil, nil
+    order[order_key], scores[member] = nil, nil
   end
   if size > 0 then changed(state, database, name, scores) end
   return removed
 end
 
-local function pop(state, database, name, side, most)
+local function pop(state, database, name, side, limit)
   local scores, value = find(state, database, name, "zset")
-  return scores and remove_at(state, database, name, value, side, math.min(most, count(scores)))
+  return scores and remove_at(state, database, name, value, side, math.min(limit, count(scores)))
 end
 
 local function popper(side)
@@ -105,10 +105,10 @@ local function popper(side)
   end
 end
 
-local function pop_first(state, database, names, side, most)
+local function pop_first(state, database, names, side, limit)
   for _, name in ipairs(names) do
-    local popped, nested = pop(state, database, name, side, most or 1), {}
-    if popped and not most then return { name, popped[1], popped[2] } end
+    local popped, nested = pop(state, database, name, side, limit or 1), {}
+    if popped and not limit then return { name, popped[1], popped[2] } end
     for i = 1, popped and #popped // 2 or 0 do nested[i] = { popped[2 * i - 1], popped[2 * i] } end
     if popped then return { name, nested } end
   end
@@ -116,9 +116,9 @@ end
 
 -- ---- waiting ----
 
-local function pop_or_wait(state, database, names, side, most, timeout_ms)
-  return pop_first(state, database, names, side, most)
-    or blocking.wait({ database = database, names = names, kind = "zset", side = side, most = most }, timeout_ms)
+local function pop_or_wait(state, database, names, side, limit, timeout_ms)
+  return pop_first(state, database, names, side, limit)
+    or blocking.wait({ database = database, names = names, kind = "zset", side = side, limit = limit }, timeout_ms)
 end
 
 local function blocking_popper(side)
@@ -130,8 +130,8 @@ end
 
 local function take_for(state, waiter, name)
   if not keyspace.items(state, waiter.database, name, "zset") then return nil end
-  local reply = pop_first(state, waiter.database, { name }, waiter.side, waiter.most)
-  return reply, { members = waiter.most and copy(reply[2]) or { { reply[2], reply[3] } } }
+  local reply = pop_first(state, waiter.database, { name }, waiter.side, waiter.limit)
+  return reply, { members = waiter.limit and copy(reply[2]) or { { reply[2], reply[3] } } }
 end
 
 -- A member that was added again meanwhile keeps its new score.
@@ -189,7 +189,7 @@ end
 -- BYLEX among members with unequal scores, which are not in the order of their names. Redis walks a small set from one
 -- side to the first member that is past the range's beginning, skips `offset` members, and stops at one that is past
 -- the range's end. In a large set it jumps ahead at random, and this is one of the results that it can have.
-local function walk_by_lex(order, low, high, side, offset, most)
+local function walk_by_lex(order, low, high, side, offset, limit)
   local function is_above(member) return key(member) > low end
   local function is_below(member) return key(member) <= high end
   local begun, goes_on, position, size = is_above, is_below, 0, 0
@@ -201,27 +201,27 @@ local function walk_by_lex(order, low, high, side, offset, most)
   end
   if offset >= count(order) or not goes_on(select(2, at(order, side * position))) then return 1, 0 end
   local first, left = side * (position + offset), math.max(count(order) - position - offset + 1, 0)
-  most = math.min(most, left)
-  if (side == MIN and high == AFTER) or (side == MAX and low == "") then return first, most end
-  while size < most and goes_on(select(2, at(order, first + side * size))) do size = size + 1 end
+  limit = math.min(limit, left)
+  if (side == MIN and high == AFTER) or (side == MAX and low == "") then return first, limit end
+  while size < limit and goes_on(select(2, at(order, first + side * size))) do size = size + 1 end
   return first, size
 end
 
--- The value under the name, or nil; then the position of the first member to list from `side`, and how many to list.
--- `offset` members are skipped, and a negative `most` means all.
-local function find_range(state, database, name, by, min, max, side, offset, most)
+-- Returns the value under the name, or nil; the position of the first member to list from `side`; and how many to list.
+-- `offset` members are skipped, and a negative `limit` means all.
+local function find_range(state, database, name, by, min, max, side, offset, limit)
   local low, high = by.bound(min, false), by.bound(max, true)
   local scores, value = find(state, database, name, "zset")
   if not scores or offset < 0 then return value, 1, 0 end
   local order = value.order
-  if most < 0 then most = math.maxinteger end
+  if limit < 0 then limit = math.maxinteger end
   if by == BY_LEX and score_at(order, MIN) ~= score_at(order, MAX) then
-    return value, walk_by_lex(order, low, high, side, offset, most)
+    return value, walk_by_lex(order, low, high, side, offset, limit)
   end
   local first, size = by.span(order, low, high)
   if offset >= size then return value, 1, 0 end
   if side == MAX then first = by == BY_RANK and -first or first + size - 1 end
-  return value, first + side * offset, math.min(size - offset, most)
+  return value, first + side * offset, math.min(size - offset, limit)
 end
 
 local function range_counter(by)
@@ -241,13 +241,13 @@ end
 -- ZRANGE and its relatives, whose key is args[from]. `by` and `side` are nil where options choose them.
 -- Returns the members, the table of their scores, and whether the reply shows scores.
 local function select_range(state, database, args, from, by, side)
-  local i, offset, most, shows_scores = from + 3, 0, -1, false
+  local i, offset, limit, shows_scores = from + 3, 0, -1, false
   while args[i] do
     local word = args[i]:upper()
     if word == "WITHSCORES" and from == 1 then
       shows_scores = true
     elseif word == "LIMIT" and args[i + 2] then
-      offset, most, i = parse.integer(args[i + 1]), parse.integer(args[i + 2]), i + 2
+      offset, limit, i = parse.integer(args[i + 1]), parse.integer(args[i + 2]), i + 2
     elseif word == "REV" and not side then
       side = MAX
     else
@@ -256,14 +256,14 @@ local function select_range(state, database, args, from, by, side)
     i = i + 1
   end
   by, side = by or BY_RANK, side or MIN
-  if by == BY_RANK and most ~= -1 then
+  if by == BY_RANK and limit ~= -1 then
     fail "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"
   end
   if by == BY_LEX and shows_scores then fail "syntax error, WITHSCORES not supported in combination with BYLEX" end
   local min, max = args[from + 1], args[from + 2]
   if side == MAX and by ~= BY_RANK then min, max = max, min end
   if by == BY_RANK then offset = 0 end
-  local value, first, size = find_range(state, database, args[from], by, min, max, side, offset, most)
+  local value, first, size = find_range(state, database, args[from], by, min, max, side, offset, limit)
   if size == 0 then return NOTHING end
   return slice(value.order, first, size, side), value.zset, shows_scores
 end
@@ -291,7 +291,8 @@ local AGGREGATES = {
   MAX = function(a, b) return b > a and b or a end,
 }
 
--- The inputs, whose number is args[from], and the options after them. `known`: the words that the command takes.
+-- Reads the inputs, whose number is args[from], and the options after them. `known` has the words that the command
+-- takes.
 local function inputs_of(state, database, args, from, name, known)
   local size, inputs, options = parse.integer(args[from]), {}, { weights = {}, aggregate = AGGREGATES.SUM }
   if size < 1 then fail(("at least 1 input key is needed for '%s' command"):format(name)) end
@@ -312,7 +313,7 @@ local function inputs_of(state, database, args, from, name, known)
     elseif word == "AGGREGATE" and args[i + 1] then
       options.aggregate, i = AGGREGATES[args[i + 1]:upper()] or parse.syntax(), i + 2
     elseif word == "LIMIT" and args[i + 1] then
-      options.most, i = parse.at_least(args[i + 1], 0, "LIMIT can't be negative"), i + 2
+      options.limit, i = parse.at_least(args[i + 1], 0, "LIMIT can't be negative"), i + 2
     else
       parse.syntax()
     end
@@ -320,7 +321,8 @@ local function inputs_of(state, database, args, from, name, known)
   return inputs, options
 end
 
--- The scores of the members that `operation` selects. Redis adds them up from the smallest input to the largest.
+-- Returns the scores of the members that `operation` selects. Redis adds them up from the smallest input to the
+-- largest.
 local function combine(operation, inputs, options)
   local weighted = {}
   for i, input in ipairs(inputs) do weighted[i] = { scores = input, weight = options.weights[i] or 1.0 } end
@@ -355,8 +357,8 @@ end
 -- ---- the commands ----
 
 command("BZMPOP", -5, function(state, args, _, database)
-  local names, side, most = parse.multiple_pop(args, 2, SIDES)
-  return pop_or_wait(state, database, names, side, most, parse.timeout(args[1]))
+  local names, side, limit = parse.multiple_pop(args, 2, SIDES)
+  return pop_or_wait(state, database, names, side, limit, parse.timeout(args[1]))
 end, { blocks = true })
 
 command("BZPOPMAX", -3, blocking_popper(MAX), BLOCKS)
@@ -379,7 +381,7 @@ query("ZINTER", -3, combiner("zinter", sets.intersection))
 
 query("ZINTERCARD", -3, function(state, args, _, database)
   local inputs, options = inputs_of(state, database, args, 1, "zintercard", { LIMIT = true })
-  return count(sets.intersection(inputs, options.most))
+  return count(sets.intersection(inputs, options.limit))
 end)
 
 command("ZINTERSTORE", -4, combiner("zinterstore", sets.intersection, true))

@@ -5,8 +5,8 @@
 --   added     how many entries were ever added
 --   deleted   the greatest id that XDEL has removed
 --   nodes     the last id of each run of 100 entries -> how many of them are left; trimming with ~ removes whole nodes
---   room      how many more entries the last node takes
---   counted   what `added` was when `nodes` and `room` were last brought up to date
+--   free      how many more entries the last node takes
+--   counted   what `added` was when `nodes` and `free` were last brought up to date
 --   groups    name -> group
 local blocking = require "blocking"
 local ids = require "ids"
@@ -19,16 +19,16 @@ local find, changed, at, count = keyspace.find, keyspace.changed, at, count
 
 local NODE = 100
 local EMPTY =
-  { stream = {}, last = ids.MIN, added = 0, deleted = ids.MIN, nodes = {}, room = 0, counted = 0, groups = {} }
+  { stream = {}, last = ids.MIN, added = 0, deleted = ids.MIN, nodes = {}, free = 0, counted = 0, groups = {} }
 
 local streams = {}
 
 function streams.create(state, database, name) return keyspace.create(state, database, name, "stream", EMPTY) end
 
--- An entry as replies show it.
+-- Returns an entry as replies show it.
 function streams.entry(id, fields) return { ids.text(id), fields and copy(fields) or keyspace.NONE } end
 
--- The entries that range() gives with these options.
+-- Returns the entries that range() gives with these options.
 function streams.entries(entries, options)
   local list = {}
   for id, fields in range(entries, options) do list[#list + 1] = streams.entry(id, fields) end
@@ -37,15 +37,15 @@ end
 
 local function ranger(reverse)
   return function(state, args, _, database)
-    local from, to, most = ids.start(args[reverse and 3 or 2]), ids.stop(args[reverse and 2 or 3]), nil
+    local from, to, limit = ids.start(args[reverse and 3 or 2]), ids.stop(args[reverse and 2 or 3]), nil
     for i = 4, #args, 2 do
       if args[i]:upper() ~= "COUNT" or not args[i + 1] then parse.syntax() end
-      most = parse.integer(args[i + 1])
+      limit = parse.integer(args[i + 1])
     end
     local entries = find(state, database, args[1], "stream")
     if not entries then return {} end
-    if most and most <= 0 then return keyspace.NONE end
-    return streams.entries(entries, { from = from, to = to, limit = most, reverse = reverse })
+    if limit and limit <= 0 then return keyspace.NONE end
+    return streams.entries(entries, { from = from, to = to, limit = limit, reverse = reverse })
   end
 end
 
@@ -54,7 +54,7 @@ end
 -- Reads the options of XADD or XTRIM. Returns where they end; whether a missing stream stays missing; and what `trim`
 -- takes: a length or an id, and for trimming with ~ the most entries to remove.
 local function trim_options(args, adds)
-  local i, must_exist, threshold, roughly, most = 2, false, nil, false, nil
+  local i, must_exist, threshold, roughly, limit = 2, false, nil, false, nil
   while args[i] and not (adds and args[i] == "*") do
     local word, value = args[i]:upper(), args[i + 1]
     if (word == "MAXLEN" or word == "MINID") and value then
@@ -63,8 +63,8 @@ local function trim_options(args, adds)
       threshold, i = word == "MINID" and ids.parse(value) or parse.integer(value), i + 2
       if word == "MAXLEN" and threshold < 0 then fail "The MAXLEN argument must be >= 0." end
     elseif word == "LIMIT" and value then
-      most, i = parse.integer(value), i + 2
-      if most < 0 then fail "The LIMIT argument must be >= 0." end
+      limit, i = parse.integer(value), i + 2
+      if limit < 0 then fail "The LIMIT argument must be >= 0." end
     elseif not adds then
       parse.syntax()
     elseif word == "NOMKSTREAM" then
@@ -74,39 +74,39 @@ local function trim_options(args, adds)
       break
     end
   end
-  if most and most > 0 and not threshold then
+  if limit and limit > 0 and not threshold then
     fail "syntax error, LIMIT cannot be used without specifying a trimming strategy"
   end
   if not (adds or threshold) then fail "syntax error, XTRIM must be called with a trimming strategy" end
-  if most and not roughly then fail "syntax error, LIMIT cannot be used without the special ~ option" end
-  return i, must_exist, threshold, roughly and (most == 0 and math.maxinteger or most or 100 * NODE)
+  if limit and not roughly then fail "syntax error, LIMIT cannot be used without the special ~ option" end
+  return i, must_exist, threshold, roughly and (limit == 0 and math.maxinteger or limit or 100 * NODE)
 end
 
 -- Puts the latest entries into nodes. XADD does that only now and then, so it must be done before an entry goes.
 local function settle(entries, value)
   local loose, nodes = value.added - value.counted, value.nodes
   if loose == 0 then return end
-  local room = value.room
+  local free = value.free
   while loose > 0 do
     local node, size = at(nodes, -1)
-    if room > 0 then nodes[node] = nil else size, room = 0, NODE end
-    local taken = math.min(loose, room)
-    loose, room = loose - taken, room - taken
+    if free > 0 then nodes[node] = nil else size, free = 0, NODE end
+    local taken = math.min(loose, free)
+    loose, free = loose - taken, free - taken
     nodes[at(entries, -loose - 1)] = size + taken
   end
-  value.room, value.counted = room, value.added
+  value.free, value.counted = free, value.added
 end
 
 function streams.count_nodes(value)
-  return count(value.nodes) + (value.added - value.counted - value.room + NODE - 1) // NODE
+  return count(value.nodes) + (value.added - value.counted - value.free + NODE - 1) // NODE
 end
 
 local function remove_node(value, node)
-  if node == at(value.nodes, -1) then value.room = 0 end
+  if node == at(value.nodes, -1) then value.free = 0 end
   value.nodes[node] = nil
 end
 
-local function trim(entries, value, threshold, most)
+local function trim(entries, value, threshold, limit)
   local length, by_id, removed = count(entries), type(threshold) == "string", 0
   while by_id or length - removed > threshold do
     if count(value.nodes) < 2 then settle(entries, value) end -- only the last node can be out of date
@@ -114,7 +114,7 @@ local function trim(entries, value, threshold, most)
     if not node then break end
     local excess = length - removed - (by_id and count(entries, { from = threshold }) or threshold)
     local whole = excess >= size and not (by_id and node >= threshold)
-    if most and (not whole or removed + size > most) then break end
+    if limit and (not whole or removed + size > limit) then break end
     for _ = 1, whole and size or excess do entries[at(entries, 1)] = nil end
     if not whole then
       value.nodes[node] = size - excess
@@ -126,7 +126,7 @@ local function trim(entries, value, threshold, most)
   return removed
 end
 
--- The two parts of the id of a new entry, from XADD's "*", "time-*" or whole id.
+-- Returns the two parts of the id of a new entry, from XADD's "*", "time-*" or whole id.
 local function next_id(text, last, now)
   if last == ids.MAX then fail "The stream has exhausted the last possible ID, unable to add more items" end
   local ms, sequence = ids.parts(last)
@@ -145,7 +145,7 @@ local function only_for_groups(word)
   fail(("The %s option is only supported by XREADGROUP. You called XREAD instead."):format(word))
 end
 
--- The options of XREAD or XREADGROUP: names, ids (as texts), most, timeout_ms, group, consumer, forgets.
+-- Reads the options of XREAD or XREADGROUP: names, ids (as texts), limit, timeout_ms, group, consumer, forgets.
 function streams.read_options(args, in_group)
   local options, i = {}, 1
   while not options.names do
@@ -153,8 +153,8 @@ function streams.read_options(args, in_group)
     if word == "BLOCK" and value then
       options.timeout_ms, i = parse.timeout(value, true), i + 2
     elseif word == "COUNT" and value then
-      local most = parse.integer(value)
-      options.most, i = most > 0 and most or nil, i + 2
+      local limit = parse.integer(value)
+      options.limit, i = limit > 0 and limit or nil, i + 2
     elseif word == "GROUP" and args[i + 2] then
       if not in_group then only_for_groups(word) end
       options.group, options.consumer, i = value, args[i + 2], i + 3
@@ -177,8 +177,8 @@ end
 -- ---- the commands ----
 
 command("XADD", -5, function(state, args, ctx, database)
-  local i, must_exist, threshold, most = 2, false, nil, nil
-  if args[2] ~= "*" then i, must_exist, threshold, most = trim_options(args, true) end
+  local i, must_exist, threshold, limit = 2, false, nil, nil
+  if args[2] ~= "*" then i, must_exist, threshold, limit = trim_options(args, true) end
   if #args - i < 2 or (#args - i) % 2 == 1 then parse.arity "xadd" end
   if args[i] ~= "*" and ids.read(args[i]) == ids.MIN then fail "The ID specified in XADD must be greater than 0-0" end
   local entries, value = find(state, database, args[1], "stream")
@@ -188,7 +188,7 @@ command("XADD", -5, function(state, args, ctx, database)
   local id, added = ids.of(ms, sequence), value.added + 1
   entries[id], value.last, value.added = parse.words(args, i + 1, #args), id, added
   if added % NODE == 0 then settle(entries, value) end
-  if threshold then trim(entries, value, threshold, most) end
+  if threshold then trim(entries, value, threshold, limit) end
   changed(state, database, args[1])
   keyspace.signal(state, database, args[1], "stream")
   return ids.join(ms, sequence)
@@ -224,7 +224,7 @@ query("XREAD", -4, function(state, args, _, database)
       fail "The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."
     end
     after[i] = options.ids[i] ~= "$" and ids.parse(options.ids[i]) or entries and value.last or ids.MIN
-    local list = entries and streams.entries(entries, { after = after[i], limit = options.most })
+    local list = entries and streams.entries(entries, { after = after[i], limit = options.limit })
     if list and list[1] then table.move({ name, list }, 1, 2, #found + 1, found) end
   end
   if found[1] then return { keyed = found } end
@@ -267,9 +267,9 @@ command("XSETID", -3, function(state, args, _, database)
 end)
 
 command("XTRIM", -4, function(state, args, _, database)
-  local _, _, threshold, most = trim_options(args, false)
+  local _, _, threshold, limit = trim_options(args, false)
   local entries, value = find(state, database, args[1], "stream")
-  local removed = entries and trim(entries, value, threshold, most) or 0
+  local removed = entries and trim(entries, value, threshold, limit) or 0
   if removed > 0 then changed(state, database, args[1]) end
   return removed
 end)

@@ -16,7 +16,7 @@ local SET_OPTIONS = {
   EX = "ttl", PX = "ttl", EXAT = "ttl", PXAT = "ttl", KEEPTTL = "ttl", NX = "only", XX = "only", GET = "get",
 }
 
--- A table of the chosen word of each group, and the `amount` of time.
+-- Returns a table with the chosen word of each group, and the `amount` of time.
 local function options_of(args, i, known)
   local options = {}
   while args[i] do

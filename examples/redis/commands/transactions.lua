@@ -1,4 +1,4 @@
--- EXEC and WATCH. The door keeps the queue of MULTI, and the tokens that WATCH returns.
+-- EXEC and WATCH. The Redis port keeps the queue of MULTI, and the tokens that WATCH returns.
 --
 -- WATCH marks a key with a number in state.watched, and any change of the key removes the mark (keyspace.changed).
 -- A key that expires or is flushed keeps its mark, so a token also says whether the key existed.
@@ -43,10 +43,10 @@ registry.command("WATCH", -2, function(state, args, ctx, database)
   expire(state, "watched", ctx.time + WATCH_MS) -- writes are cheaper without this table
   local keys, watched, tokens = keyspace.of(state, database), state.watched, {}
   for i, name in ipairs(args) do
-    local place = key(database, name)
-    watched[place] = watched[place] or keyspace.serial(state, ctx)
-    expire(watched, place, ctx.time + WATCH_MS)
-    tokens[i] = { database = database, name = name, mark = watched[place], exists = keys[name] ~= nil }
+    local watch_key = key(database, name)
+    watched[watch_key] = watched[watch_key] or keyspace.serial(state, ctx)
+    expire(watched, watch_key, ctx.time + WATCH_MS)
+    tokens[i] = { database = database, name = name, mark = watched[watch_key], exists = keys[name] ~= nil }
   end
   return tokens
 end, { noscript = true })

@@ -59,7 +59,7 @@ function M.consequence(doing, id, members)
     return ("%s %s, a %s, leaves the same %s"):format(doing, id, member.role, counted(voters)), false
   end
   if voters == 1 then return ("%s %s leaves no voter: the cluster will refuse"):format(doing, id), false end
-  local leads = member.state == "leader" and "; " .. id .. " leads, and hands over first" or ""
+  local leads = member.state == "leader" and "; " .. id .. " leads, and steps down first" or ""
   local text, loses_quorum = describe_tolerance(remaining, members)
   return ("%s %s leaves %s: %s%s"):format(doing, id, counted(voters - 1), text, leads), loses_quorum
 end

@@ -12,8 +12,9 @@ An app may have a policy, which decides about members. Without one, the default 
 ---
 ---All its information is in the view: it has no files, clock, network or random numbers, and tables are iterated in
 ---order. It may use 500,000 steps for a view. If it raises an error, uses more steps, or returns an invalid answer,
----nothing changes, and the log and GET /v1/status (policy.problem) say so. The host checks each answer:
----src/host/README.md lists what it refuses in any case. It makes one change at a time; the next view shows the result.
+---nothing changes, and the log and GET /v1/status (policy.problem) say so. The leader checks each answer, and
+---[refuses unsafe changes](operating.md#the-membership-policy). It makes one change at a time; the next view shows the
+---result.
 ---@class moonclave.policy
 ---@field admit? fun(server: moonclave.policy.server, view: moonclave.policy.view): "learner"|"voter"|nil, string?
 ---       may this server join, and as what? Or nil and the reason, which the server is told. "voter": it votes as soon

@@ -190,7 +190,7 @@ describe("before a change of voters", function()
     { { "n1", "n2", "n3", "n4!" }, "n4", "3 voters: the cluster will survive one failure" },
     { { "n1", "n2", "n3", "n4!" }, "n2", "3 voters: n4 does not answer, so the cluster will not survive a failure" },
     { { "n1", "n2", "n3", "n4!" }, "n1", "3 voters: n4 does not answer, so the cluster will not survive a failure; " ..
-      "n1 leads, and hands over first" },
+      "n1 leads, and steps down first" },
     { { "n1", "n2", "n3!" }, "n2", "2 voters: n3 does not answer, and 2 of them are needed: the cluster will have " ..
       "no quorum" },
     { { "n1", "n2", "n3", "n4!", "n5", "n6" }, "n6", "5 voters: n4 does not answer, so the cluster will survive one " ..

@@ -36,10 +36,10 @@ local function tokens_of(text)
   end
   if text:find "^#" then at = (text:find("\n", 1, true) or #text + 1) end
   while at <= #text do
-    local blank = text:match("^%s+", at)
-    if blank then
-      line = line + select(2, blank:gsub("\n", ""))
-      at = at + #blank
+    local space = text:match("^%s+", at)
+    if space then
+      line = line + select(2, space:gsub("\n", ""))
+      at = at + #space
     elseif text:find("^%-%-", at) then
       local last = long_bracket(text, at + 2) or (text:find("\n", at, true) or #text + 1) - 1
       comments[line] = text:sub(at, last)

@@ -137,10 +137,10 @@ local start = {
   usage = "[APP] --id ID --addr HOST:PORT (--peers A,B,C | --join A,B,C) [flags]",
   help = [[
 Runs one node of a cluster until SIGTERM or Ctrl-C. APP is a folder with fsm.lua, or a .lua file;
-without one it is the key-value example. A blank cluster begins when every node of --peers has
+without one it is the key-value example. A new cluster begins when every node of --peers has
 answered with the same list. Later starts need only --id and --addr: the rest is in the data folder.
 When most nodes have new addresses, --peers tells each of them where to find the others.
-With --join a blank node joins a running cluster. It gets the app from the log.
+With --join an empty node joins a running cluster. It gets the app from the log.
 
   moonclave start examples/kv --id n1 --addr 127.0.0.1:5001 --http-port 9091 --data data/n1 \
       --peers n1=127.0.0.1:5001,n2=127.0.0.1:5002,n3=127.0.0.1:5003
@@ -158,7 +158,7 @@ A config file has the same names, with _ for -. `peers` may be a list, `app` nam
     { "addr", "address for other nodes and RPC clients", value = "HOST:PORT" },
     { "advertise", "address announced to others, if it differs (--addr)", value = "HOST:PORT" },
     { "peers", "all nodes of a new cluster, this one included: HOST:PORT or ID=HOST:PORT", value = "A,B,C" },
-    { "join", "members of a running cluster that a blank node joins: HOST:PORT", value = "A,B,C" },
+    { "join", "members of a running cluster that a new node joins: HOST:PORT", value = "A,B,C" },
     { "label", "with --join: labels of this node, as in zone=a", value = "NAME=TEXT,..." },
     { "http-port", "port for HTTP, on the host of --addr", value = "PORT", min = 1, max = 65535 },
     { "http", "address for HTTP, if the host differs", value = "HOST:PORT" },

@@ -61,7 +61,7 @@ local function describe_loss_of_vote(top)
 end
 
 local ACTIONS = {
-  t = { "hand leadership to", cluster.transfer }, p = { "make a voter of", cluster.promote },
+  t = { "transfer leadership to", cluster.transfer }, p = { "make a voter of", cluster.promote },
   d = { "make a learner of", cluster.demote, describe_loss_of_vote },
   x = { "remove", cluster.remove, describe_loss_of_vote },
 }
@@ -113,10 +113,9 @@ second, and how long commits took in the last seconds (p50: half of them were fa
 member its log as a bar (# committed, + not yet committed, . missing), how many entries it is behind, what it writes to
 disk, and its response time. For the selected member it also shows snapshot, memory and processor use.
 
-Keys: arrows (or j, k) select a member; t transfers leadership to it, p makes it a voter, d a learner, x removes it,
-  a adds
-a node; q quits. Each action asks first, and tells you how many voters would be left and how many respond. If the
-output is not a terminal, use `moonclave status`. NO_COLOR is respected.
+Keys: arrows (or j, k) select a member; t makes it the leader, p a voter, d a learner; x removes it; a adds a node; q
+quits. Each action asks first, and tells you how many voters would be left and how many respond. If the output
+is not a terminal, use `moonclave status`. NO_COLOR is respected.
 
   moonclave top --addr 127.0.0.1:5002
 ]],

@@ -104,7 +104,7 @@ local function follow_hint(self, status, now)
   self.hint, self.next_at = leader, now
 end
 
--- Is this the status of a node of another cluster? A blank node's cluster is all zeros.
+-- Is this the status of a node of another cluster? An uninitialized node's cluster id is all zeros.
 local function is_foreign(self, status)
   if not tostring(status.cluster):find "^%x*[1-9a-f]%x*$" then return false end
   self.cluster = self.cluster or status.cluster

@@ -53,7 +53,7 @@ $id becomes the only member of a cluster that continues from this folder.
         entries that never reached a majority and were never acknowledged
   lost  what only $lost had acknowledged; this folder does not show whether there was anything
 $compare  gone  $gone: never start them on their folders again. They are refused from now on, but a majority
-        of the former cluster, if it came back, would continue without this node
+        of the old cluster, if it came back, would continue without this node
   undo  a copy of the folder is kept; until $id is started, you can put the copy back
 ]]
 
@@ -111,7 +111,7 @@ of that log counts as committed from then on; what only the lost nodes had ackno
 If there are several survivors, take the one whose last entry has the highest (term, index): `moonclave repair
 doctor` shows it. The others join again with an empty folder. A copy of the original folder is kept beside it.
 
-The lost nodes must not come back. They are refused from then on, but a majority of the former cluster, if it
+The lost nodes must not come back. They are refused from then on, but a majority of the old cluster, if it
 came back, would continue without this node.
 
   moonclave repair recover data/n1 --compare /mnt/n4/data
