@@ -1,6 +1,6 @@
--- One file is all that the program needs: copied alone into an empty folder it does everything. That of `make static`
--- (scripts/package/release tries it with MOONCLAVE_BUILD=build/static) needs no library either: the folder is its root then,
--- where the system lets its users have one.
+-- The program needs no other file: copied alone into an empty folder, it does everything. The program of `make static`
+-- needs no library either (scripts/package/release runs this spec with MOONCLAVE_BUILD=build/static). That one runs
+-- with the folder as its root, if the system allows users to change their root.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -18,7 +18,7 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
   end)
   teardown(function() folder.remove() end)
 
-  -- What runs it there, and the arguments of that.
+  -- Returns the command that runs the program in that folder, and its arguments.
   local function command(arguments)
     if rooted then return "unshare", { "-rm", "sh", "-c", AS_ROOT, folder.path, table.unpack(arguments) } end
     return "sh", { "-c", IN_FOLDER, folder.path, table.unpack(arguments) }
@@ -56,7 +56,7 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     local one <close>, address = node()
     assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
     assert.equal('"1"\n', alone("repl", address, "--json", "-e", "get{ key = 'a' }.value"))
-    -- what is compiled in is what the source tree has, each file of it
+    -- Each file that is compiled into the program equals the file in the source tree.
     local files = shell.must "cd lua && find moonclave -type f ! -name README.md | sort"
     local read = { "repl", address, "--json", "-e", ([[
       local all = {}

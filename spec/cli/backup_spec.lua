@@ -1,5 +1,5 @@
--- `moonclave backup` and `restore`: the file to the byte, what is found wrong in it, and both in clusters of real
--- processes, while these are written to and while they are killed.
+-- `moonclave backup` and `restore`: the exact bytes of the file, the damage that is detected in it, and both commands
+-- on clusters of real processes, while clients write and while nodes are killed.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
@@ -63,7 +63,7 @@ local function verify(bytes, ...)
   return code, text
 end
 
--- The parts of a backup, by the page (src/store/snapshot/backup.h) and nothing else.
+-- Splits a backup into its parts, using only the description in src/store/snapshot/backup.h.
 local function by_the_page(file)
   local magic, version, block, meta_size, cluster_id, time_ms, app, checksum =
     string.unpack("<c4I1xxxI4I4i8i8i8i8", file)
@@ -142,7 +142,7 @@ describe("a backup's bytes", function()
   end)
 
   it("whose checksums are right, but not their hashes, are damaged", function()
-    -- A head that promises another state: all checksums are recomputed, as an attacker would.
+    -- The head names another state, and all checksums are recomputed, as an attacker would do.
     local meta = formats.meta_decode(GOLDEN:sub(49, 48 + string.unpack("<I4", GOLDEN, 13)))
     local rest = GOLDEN:sub(49 + string.unpack("<I4", GOLDEN, 13))
     for _, change in ipairs { "state_hash", "system_hash" } do
@@ -228,7 +228,7 @@ describe("backup and restore", function()
     cluster.eventually("the writers end", function() return done == 2 end)
     by_the_page(cluster.read_file(path))
 
-    -- Over HTTP the same; of one index every node gives the same bytes.
+    -- HTTP gives the same file. At one index, every node gives the same bytes.
     local answer = c:http(follower, "GET", "/v1/backup")
     assert.equal(200, answer.status)
     local parts = by_the_page(answer.body)
@@ -303,7 +303,8 @@ describe("backup and restore", function()
       end)
     end
 
-    -- Its client dies: nothing has changed, snapshots wait, another one is refused until it is given up.
+    -- The client of the restore dies. Nothing has changed, snapshots wait, and another restore is refused until this
+    -- one is cancelled.
     local process = cluster.process(cluster.program, { "restore", path, "--addr", c:address "n2", "--yes" })
     begun()
     cluster.signal(process, "sigkill")
@@ -366,14 +367,14 @@ describe("backup and restore", function()
     end
     assert.is_false(ended)
 
-    -- Two are as many as there may be at once; one whose client leaves makes room.
+    -- A node makes at most two backups at once. When a client leaves, another backup can begin.
     local other, code, text = slow_reader(), nil, nil
     cluster.eventually("a third is refused", function()
       code, text = moonclave("backup", c.folder .. "/third", "--addr", c:address "n1")
       return code == 1 and text:find "two backups of this node are being made already"
     end)
     other:close()
-    cluster.eventually("room for another", function()
+    cluster.eventually("another backup can begin", function()
       return moonclave("backup", c.folder .. "/third", "--addr", c:address "n1") == 0
     end)
     read()
@@ -381,7 +382,7 @@ describe("backup and restore", function()
     socket:close()
     assert.equal(14, select(2, by_the_page(table.concat(chunks):match "\r\n\r\n(.*)$").data:gsub("big%d+", "")))
 
-    -- What is read is freed: five times thirteen megabytes do not stay.
+    -- Pieces are freed after they are read: five backups of thirteen megabytes do not stay in memory.
     local function resident() -- in kB
       return tonumber(cluster.read_file("/proc/" .. c.nodes.n1.process.pid .. "/status"):match "VmRSS:%s+(%d+)")
     end
@@ -448,8 +449,8 @@ describe("backup and restore", function()
 end)
 
 describe("Ctrl-C", function()
-  -- Runs the command against a node that answers by `answers[method or step]`; "silence" interrupts the command there,
-  -- and any other answer to `at` comes after that. Exit code, what it printed.
+  -- Runs the command against a node that answers by `answers[method or step]`. The answer "silence" interrupts the
+  -- command there, and any other answer to `at` comes after that. Returns the exit code and the output.
   local function interrupted(at, answers, ...)
     local words, code, text, asked = { ... }, nil, nil, {}
     cluster.run(function()

@@ -15,7 +15,7 @@ local function check(files, flags, environment)
   return code, shell.lines(text), text
 end
 
--- A state machine around the body of a command; its first line is the body's, line 1.
+-- Returns a state machine with `body` as its command. The body begins in line 1.
 local function machine(body, before)
   return ([[%slocal function run(state, command, ctx) %s end
 local function init() return { list = {}, items = {} } end
@@ -47,7 +47,7 @@ describe("moonclave check", function()
     end
   end)
 
-  -- a command's body, the line where something is found, the rule, words of it
+  -- Each row has a command's body, the line of the finding, its rule, and words of its text.
   for _, row in ipairs {
     { "key = command.key return key", 1, "global", "key is a global here" },
     { "count = 1", 1, "global", "count is a global here" },
@@ -101,7 +101,7 @@ describe("moonclave check", function()
     end)
   end
 
-  -- what only looks like it
+  -- These bodies resemble mistakes, but are right.
   for _, row in ipairs {
     { "state.x = 1 state.items.y = { z = 1 } table.insert(state.list, 1) table.sort(state.list)" },
     { "local items = state.items items.a = 1 items.b = { c = 1 } items.b.c = 2" },

@@ -4,7 +4,7 @@ local moonclave = require "moonclave"
 local screens = require "support.screen"
 local uv = require "luv"
 
--- The command lines of running processes that have `text` in theirs: pid -> arguments, each ended by a zero byte.
+-- Returns the command lines that contain `text`, by pid. Each argument ends with a zero byte.
 local function processes_with(text)
   local found, scan = {}, uv.fs_scandir "/proc"
   for name in uv.fs_scandir_next, scan do
@@ -22,8 +22,8 @@ describe("moonclave cluster --no-repl", function()
         { columns = 200, rows = 100, environment = { TMPDIR = folder } })
       screen:expect("\nCtrl%-C ends it%.", 60000)
 
-      local ids, parent, mark = {}, nil, "\0--data=" .. folder .. "/"
-      for pid, line in pairs(processes_with(mark)) do
+      local ids, parent, data_flag = {}, nil, "\0--data=" .. folder .. "/"
+      for pid, line in pairs(processes_with(data_flag)) do
         local address = line:match "%-%-addr=([%d.:]+)"
         local client <close> = assert(moonclave.connect { addresses = { address }, session = false })
         ids[#ids + 1] = assert(client:status { address = address }).id
@@ -35,7 +35,7 @@ describe("moonclave cluster --no-repl", function()
 
       uv.kill(parent, signal)
       assert.equal(0, screen:ended())
-      assert.same({}, processes_with(mark))
+      assert.same({}, processes_with(data_flag))
       assert.is_nil(uv.fs_scandir_next(uv.fs_scandir(folder)))
       cluster.remove(folder)
     end)

@@ -78,7 +78,7 @@ describe("the command line", function()
     assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+ %(commit [%w, ]+%)\n$", text)
   end)
 
-  -- what is typed, what is said
+  -- Each row has the command line, and a part of the error.
   local mistakes = {
     { {}, "usage: moonclave COMMAND" },
     { { "benhc" }, 'there is no command "benhc": did you mean bench?' },
@@ -195,7 +195,8 @@ describe("snapshot", function()
 end)
 
 describe("a change of voters", function()
-  -- Five of them; n5 is dead, and the leader knows. The program calls these addresses: they must not be the demo's.
+  -- The cluster has five members, and the leader knows that n5 is dead. The program connects to these addresses, so
+  -- they must not be those of the demo.
   local function members(silent)
     local list = {}
     for i = 1, 5 do
@@ -206,8 +207,8 @@ describe("a change of voters", function()
     return list
   end
 
-  -- Runs the program against such a cluster; its exit code, what it said, and what it has asked for.
-  local function order(silent, ...)
+  -- Runs the program against such a cluster. Returns the exit code, the output, and the request that it has sent.
+  local function change_members(silent, ...)
     local asked
     local node <close> = fake_node(function(method, params)
       if method == "members" then return members(silent) end
@@ -222,17 +223,17 @@ describe("a change of voters", function()
   end
 
   cluster.it("says which failures the cluster will survive, counting the servers that answer", function()
-    local code, text, asked = order("n5", "member", "remove", "n4", "--yes")
+    local code, text, asked = change_members("n5", "member", "remove", "n4", "--yes")
     assert.are.same({ 0, "removing n4 leaves 4 voters: n5 does not answer, so the cluster will not survive a " ..
       "failure\nn4 is removed\n" }, { code, text })
     assert.are.same({ "admin/remove", { id = "n4", force = false } }, asked)
-    code, text = order("", "member", "demote", "n4", "--yes")
+    code, text = change_members("", "member", "demote", "n4", "--yes")
     assert.are.same({ 0, "demoting n4 leaves 4 voters: the cluster will survive one failure\nn4 is a learner\n" },
       { code, text })
   end)
 
   cluster.it("says whom it waits for", function()
-    local code, text, asked = order("", "member", "add", "n9", "127.0.0.1:1", "--learner")
+    local code, text, asked = change_members("", "member", "add", "n9", "127.0.0.1:1", "--learner")
     assert.are.same({ 0, "n9 does not answer yet. Waiting for it; start it with\n  " .. cluster.program ..
       " start --join 127.9.9.9:5001 --id n9 \\\n    --addr 127.0.0.1:1 --data DIR    (an empty folder)\n" ..
       "n9 is a learner\n", "admin/add" }, { code, text, asked[1] })
@@ -241,7 +242,7 @@ describe("a change of voters", function()
   cluster.it("is not made where nobody can be asked, without --yes", function()
     for _, words in ipairs { { "member", "remove", "n4" }, { "member", "demote", "n4" },
       { "member", "set-voters", "n1", "n2", "n3" }, { "member", "remove", "n4", "--json" } } do
-      local text, asked = expect.exit(2, order("n5", table.unpack(words)))
+      local text, asked = expect.exit(2, change_members("n5", table.unpack(words)))
       assert.is_truthy(text:find("; add --yes to confirm\n", 1, true), text)
       assert.is_nil(asked)
     end
@@ -271,12 +272,12 @@ describe("a change of voters", function()
   cluster.it("that leaves no majority is forced by --force only", function()
     for _, force in ipairs { false, true } do
       local flag = force and "--force" or "--timeout=60"
-      local text, asked = expect.exit(0, order("n4 n5", "member", "remove", "n3", "--yes", flag))
+      local text, asked = expect.exit(0, change_members("n4 n5", "member", "remove", "n3", "--yes", flag))
       assert.is_truthy(text:find("n4, n5 do not answer, and 3 of them are needed: the cluster will have no " ..
         "quorum\n", 1, true), text)
       assert.are.same({ "admin/remove", { id = "n3", force = force } }, asked) -- the leader refuses the one
     end
-    local text, asked = expect.exit(0, order("n4 n5", "member", "set-voters", "n1", "n4", "--yes"))
+    local text, asked = expect.exit(0, change_members("n4 n5", "member", "set-voters", "n1", "n4", "--yes"))
     local meaning = "only n1, n4 will vote, 2 voters: n4 does not answer, and 2"
     assert.is_truthy(text:find(meaning, 1, true), text)
     assert.are.same({ "admin/set", { force = false, voters = { "n1", "n4" } } }, asked)

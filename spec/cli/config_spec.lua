@@ -6,7 +6,7 @@ local cluster = require "support.cluster"
 
 local FAST = { "--election-timeout-ms=400", "--heartbeat-ms=60", "--log-level=info" }
 
--- The program asked at one node of the cluster; its exit code and all it printed.
+-- Runs the program against one node of the cluster. Returns the exit code and all output.
 local function config(c, name, ...)
   local words = { "config", ... }
   words[#words + 1] = "--addr=127.0.0.1:" .. c.nodes[name].port
@@ -68,7 +68,7 @@ describe("moonclave config", function()
     end
     local cluster_has = value(c, "n1", "command_steps_max") -- the first leader has said so
 
-    -- what it looks like
+    -- The tables have this form.
     local text = done(c, "n2", "list")
     for line in text:gmatch "[^\n]+" do
       assert.is_true(#line <= 80 or line:find("no effect", 1, true) ~= nil, line)
@@ -89,7 +89,7 @@ describe("moonclave config", function()
     assert.are.same({ "cluster", "node" },
       { all.settings.session_window.scope, all.settings.waiting_requests_max.scope })
 
-    -- the cluster's, by a node that follows or leads, as the case may be
+    -- A setting of the cluster can be changed through a follower or the leader.
     local told = done(c, "n3", "set", "command_steps_max=1000000", "command-memory-max=64MiB")
     local index = tonumber(told:match "^command_steps_max is 1000000 in the cluster, from index (%d+) on\n")
     assert.is_truthy(index, told)
@@ -105,14 +105,14 @@ describe("moonclave config", function()
     end
     assert.is_truthy(c:log("n1"):find("command_steps_max is 1000000, was ", 1, true))
 
-    -- a node's own
+    -- A node's own setting changes on that node only.
     told = done(c, "n2", "set", "http_body_bytes_max=2000", "follower_reads=on")
     assert.is_truthy(told:find("http_body_bytes_max is 2000 on n2 until it is restarted; to keep it", 1, true), told)
     assert.is_truthy(told:find("\n  follower_reads = 1\n", 1, true), told)
     assert.are.equal(413, assert(c:http("n2", "PUT", "/kv/a", ("x"):rep(2500))).status)
     assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", ("x"):rep(2500))).status)
 
-    -- refused: a line, nothing done
+    -- A refused change prints one line, and changes nothing.
     local before = done(c, "n1", "list", "--json")
     for words, part in pairs { ["comand_steps_max=5"] = "did you mean command_steps_max?",
       ["heartbeat_ms=50"] = "start with --heartbeat-ms=50",
@@ -142,7 +142,8 @@ describe("moonclave config", function()
     answer = c:http("n3", "DELETE", "/v1/config")
     assert.are.same({ 405, "GET, HEAD, PATCH, PUT" }, { answer.status, answer.headers.allow })
 
-    -- who is restarted has the cluster's again, and its own as it is started; so has who starts from a snapshot
+    -- A restarted node has the cluster's settings again, and its own as they are given at its start. So does a node
+    -- that starts from a snapshot.
     assert.are.equal(0, (cluster.execute(cluster.program, { "snapshot", "--addr=127.0.0.1:" .. c.nodes.n2.port })))
     c:kill "n2"
     c:launch "n2"

@@ -4,7 +4,7 @@ local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
 
--- Exit code, standard output, standard error. Nobody is there to be asked.
+-- Runs the program without a terminal. Returns the exit code, standard output and standard error.
 local function run(...) return shell.moonclave { ... } end
 
 local FSM = [[
@@ -19,7 +19,7 @@ local API = 'local api = { routes = {} }\napi.routes["GET /old"] = function() re
 
 local folder, count = nil, 0
 
--- A folder with these files besides an fsm.lua of that version.
+-- Makes a folder with an fsm.lua of that version, and these other files.
 local function app(version, body, files)
   count = count + 1
   local path = folder .. "/app" .. count

@@ -44,7 +44,7 @@ describe("moonclave help", function()
     assert.matches("^usage: moonclave backup.*moonclave help guide/backup", help "backup")
   end)
 
-  it("finds the section for a word, and names places that it can show", function()
+  it("finds the section for a word, and names sections that it can show", function()
     local text = help "503"
     assert.matches("^## Errors\n.*\n503 +`unavailable` +no +There is no leader", text)
     assert.is_nil(text:find "too_large")
@@ -67,7 +67,7 @@ describe("moonclave help", function()
 end)
 
 describe("a node", function()
-  -- Text and structure, without attributes, links and the space between tags.
+  -- Returns the text and structure of a page, without attributes, links and the space between tags.
   local function skeleton(html)
     return (html:gsub("<small>.-</small>", ""):gsub('<img [^>]*alt="(.-)" />', "%1"):gsub("(<%w+) [^>]*", "%1")
       :gsub("</?[abp]>", ""):gsub("</?t[hb]%l+>", ""):gsub("%s+", " "):gsub(" ?(%b<>) ?", "%1"):gsub(" $", ""))

@@ -1,5 +1,5 @@
--- Every command of the program has a help that is whole and true; manual pages and completion come from the same table.
--- A command that is new is walked by itself: nothing here names it.
+-- Every command of the program has a complete and correct help. Manual pages and completion come from the same table. A
+-- new command is tested without a change here.
 local expect = require "support.expect"
 local shell = require "support.shell"
 
@@ -31,7 +31,8 @@ end
 
 local function takes_settings(help) return help.whole:find "help settings` lists them" ~= nil end
 
--- A help's parts: usage, text (all above the flags), flags: name -> { value, help }.
+-- Parses a command's help into `usage`, `text` (everything above the flags) and `flags`, which has { value, help } by
+-- name.
 local known = {}
 local function help_of(name)
   if known[name] then return known[name] end
@@ -156,7 +157,7 @@ describe("the commands", function()
         assert.matches(("there is no command \"%sq\": did you mean %s?"):format(name, name), text, 1, true)
       end
     end
-    -- What is typed, what is meant.
+    -- Each row has a mistyped name, and the command that is suggested.
     for _, row in ipairs { { "tpo", "top" }, { "membr", "member" }, { "strat", "start" }, { "cnofig", "config" },
       { "ransfer", "member transfer" }, { "list", "member list" }, { "foo", nil }, { "settings", nil } } do
       local _, text = run(row[1])
@@ -218,7 +219,7 @@ describe("completion of bash", function()
   end)
   teardown(function() sh(("rm -rf '%s'"):format(folder)) end)
 
-  -- What is offered after the words, as readline gives them: `:` and `=` are words of their own.
+  -- Returns the completions after these words. Readline makes `:` and `=` words of their own.
   local function offered(...)
     local words = {}
     for i, word in ipairs { ... } do words[i] = "'" .. word .. "'" end

@@ -25,7 +25,7 @@ describe("make install", function()
   setup(function()
     folder = shell.folder()
     prefix = folder.path .. "/usr"
-    -- what others have there
+    -- Other packages have files in these folders, too.
     shell.must("mkdir -p '%s/share/man/man1' '%s/share/lua/5.4/other'", prefix, prefix)
     shell.write(prefix .. "/share/lua/5.4/other/x.lua", "return 'theirs'\n")
     folder.before = shell.tree(folder.path)
@@ -151,7 +151,7 @@ describe("make install with DESTDIR", function()
     local unit = shell.read(stage .. "/opt/moon/lib/systemd/system/moonclave@.service")
     assert.matches('\nExecStart="/opt/moon/bin/moonclave" start', unit, 1, true)
     local before = shell.tree(stage)
-    -- as an older version would have left it
+    -- An older version has left this file.
     local old = "/opt/moon/share/lua/5.4/moonclave/old/"
     shell.must("mkdir '%s%s'", stage, old)
     shell.write(stage .. old .. "x.lua", "")
@@ -224,7 +224,7 @@ describe("the commit of `moonclave --version`", function()
 end)
 
 describe("scripts/deps", function()
-  -- A system without anything, whose package lists are locked the first two times.
+  -- The system has no packages, and its package lists are locked the first two times.
   it("waits for apt's locks, also for that of the package lists, which apt itself does not wait for", function()
     local folder = shell.folder()
     local stubs = folder.path

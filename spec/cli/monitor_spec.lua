@@ -31,7 +31,7 @@ local SERIES = {
   { "process_max_fds", "1024x20" },
 }
 
--- A unit test for promtool: in twenty minutes only this alert fires; nil: none does.
+-- Returns a unit test for promtool: within twenty minutes only this alert fires, or none if it is nil.
 local function scene(alert)
   local input = { { series = 'up{job="other"}', values = "0x20" } }
   for _, row in ipairs(SERIES) do

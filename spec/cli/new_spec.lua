@@ -122,7 +122,7 @@ describe("moonclave new", function()
   end)
 
   local long = ("x"):rep(64)
-  -- what is typed, the exit code, what is said
+  -- Each row has the command line, the exit code, and a part of the error.
   for _, row in ipairs {
     { "new", 2, "new: NAME is missing: " },
     { "new ''", 2, 'new: "": a name is 1 to 64 letters' },

@@ -1,4 +1,5 @@
--- The tools for stopped nodes: log, doctor, recover. Folders are made by the real store, and damaged byte by byte.
+-- The commands for stopped nodes: `inspect log`, `repair doctor` and `repair recover`. The real store makes the
+-- folders, and the specs damage them byte by byte.
 local base = require "native.base"
 local expect = require "support.expect"
 local formats = require "native.formats"
@@ -28,7 +29,7 @@ end
 
 local function command(name, arguments) return base.pack { name, arguments } end
 
--- A folder of n1 with these payloads in its log (commands, or {type=, payload=, term=}), closed.
+-- Makes a closed folder of n1 with these payloads in its log. Each is a command, or { type, payload, term }.
 local function folder_with(where, entries, options)
   options = options or {}
   local s = assert(store.open { folder = where, id = options.id or "n1", incarnation = options.incarnation or 11 })
@@ -60,20 +61,20 @@ local function contents(where)
   return files
 end
 
--- One bit at an offset; or in each place where a text stands: a page that was split has left copies in free room.
+-- Flips one bit at an offset, or in each copy of a text: a page that was split leaves copies in its free space.
 local function flip(path, what)
   local bytes = cluster.read_file(path)
-  local places = { what }
+  local offsets = { what }
   if type(what) == "string" then
     local found = bytes:find(what, 1, true)
-    places = {}
+    offsets = {}
     while found do
-      places[#places + 1] = found - 1
+      offsets[#offsets + 1] = found - 1
       found = bytes:find(what, found + 1, true)
     end
   end
-  assert(#places > 0, "not in " .. path)
-  for _, at in ipairs(places) do
+  assert(#offsets > 0, "not in " .. path)
+  for _, at in ipairs(offsets) do
     bytes = bytes:sub(1, at) .. string.char(bytes:byte(at + 1) ~ 1) .. bytes:sub(at + 2)
   end
   cluster.write_file(path, bytes)
@@ -85,7 +86,7 @@ local function commands(count)
   return list
 end
 
--- A folder with that many commands, closed. Made once by the store, which syncs, and then copied.
+-- Returns a closed folder with that many commands. The store makes it once, which is slow, and later calls copy it.
 local made = {}
 local function folder_of(where, count)
   if not made[count] then
@@ -200,7 +201,7 @@ describe("moonclave inspect log", function()
   end))
 end)
 
--- Some writes more, and the files as a killed process leaves them.
+-- Makes some more writes, and leaves the files as a killed process would.
 local function vote_and_die(folder)
   local s = assert(store.open { folder = folder, id = "n1", incarnation = 11 })
   for i = 1, 3 do assert(s:persist { { hard_state = { term = 7 + i, vote = "n3" } } }) end
@@ -239,7 +240,7 @@ describe("moonclave repair doctor", function()
     assert.are.same(before, contents(folder))
   end))
 
-  it("refuses a folder that is in use, and says where it cannot look", with_folder(function(folder, top)
+  it("refuses a folder that is in use, and names what it cannot read", with_folder(function(folder, top)
     local s = folder_with(folder, commands(1), { kill = true })
     assert.are.equal(1, (run("repair", "doctor", folder)))
     s:close()
@@ -247,8 +248,8 @@ describe("moonclave repair doctor", function()
     assert.are.equal(2, (run("repair", "doctor")))
   end))
 
-  -- Root may do everything, except what is taken from it.
-  local function humble(...)
+  -- Root ignores permissions, so the program runs without those capabilities.
+  local function run_unprivileged(...)
     if uv.getuid() ~= 0 then return run(...) end
     return cluster.execute("setpriv", { "--bounding-set=-all", "--inh-caps=-all", cluster.program, ... })
   end
@@ -262,7 +263,7 @@ describe("moonclave repair doctor", function()
       assert(uv.fs_chmod(path, 0))
       for _, words in ipairs { { "repair", "doctor", folder }, { "inspect", "log", folder },
         { "repair", "recover", folder, "--yes" }, { "start", "--id=n1", "--addr=127.0.0.1:1", "--data=" .. folder } } do
-        local code, text = humble(table.unpack(words))
+        local code, text = run_unprivileged(table.unpack(words))
         assert.are.equal(words[2] == "doctor" and 1 or 74, code, text)
         assert.is_truthy(text:find(path .. ": no permission to read and write: Permission denied", 1, true), text)
       end
@@ -273,7 +274,7 @@ describe("moonclave repair doctor", function()
     assert.are.equal(0, (run("repair", "doctor", folder)))
   end))
 
-  -- What is damaged; how; the parts it is found in, and where.
+  -- Each row names the damage, has a function that does it, and lists the parts in which it is found.
   local function rows(folder) return folder .. "/moonclave.db" end
   local damages = {
     { "an entry", function(f) flip(rows(f), "v017") end, { "log", index = 18 } },
@@ -305,7 +306,7 @@ describe("moonclave repair doctor", function()
         assert.is_nil(text:find "ID may not vote")
       end
       if expected.index then assert.are.equal(expected.index, parts[expected[1]].index, found.text) end
-      -- A node says the same: it starts on what is sound, and on nothing else.
+      -- A node agrees with the doctor: it starts on a sound folder, and on no other.
       local s, why = store.open { folder = folder, id = "n1", incarnation = 11 }
       if s then s:close() end
       assert.are.equal(damage.sound or false, s ~= nil, tostring(why))
@@ -323,7 +324,7 @@ describe("moonclave repair doctor", function()
     assert.are.equal("corrupt", (select(2, store.open { folder = folder, id = "n1", incarnation = 11 })))
   end))
 
-  -- n1's folder with a snapshot of these bytes at entry 3.
+  -- Makes a folder of n1 with a snapshot of these bytes at entry 3.
   local function with_snapshot(folder, bytes)
     folder_of(folder, 9)
     local s = assert(store.open { folder = folder, id = "n1", incarnation = 11, snapshot_block = 64 })
@@ -423,7 +424,7 @@ describe("moonclave repair recover", function()
     assert.is_truthy(text:find("; the original folder is in " .. folder .. ".before-recovery\n", 1, true), text)
     before.lock = nil
     assert.are.same(before, contents(folder .. ".before-recovery"))
-    assert.are.equal(0, (recover(folder, "--yes"))) -- with room
+    assert.are.equal(0, (recover(folder, "--yes"))) -- the disk has space again
   end))
 
   it("takes no half copy of one that was interrupted for the files as they were", with_folder(function(folder)

@@ -50,14 +50,14 @@ local function replay(...) return run("inspect", "replay", ...) end
 describe("replay", function()
   local folder, c, data, hash
 
-  local function app(version, most)
+  local function app(version, limit)
     local path = folder .. "/v" .. version
     shell.must("mkdir -p %s", path)
-    cluster.write_file(path .. "/fsm.lua", FSM:format(version, most))
+    cluster.write_file(path .. "/fsm.lua", FSM:format(version, limit))
     return path
   end
 
-  -- A node with a history, stopped. Returns its cluster and its state hash.
+  -- Makes a stopped node with a history. Returns its cluster and its state hash.
   local function history(backup, flags)
     local node = cluster.started { nodes = 1, app = app(1, 1000), flags = flags }
     local function ask(command, ...) expect.exit(0, run(command, "--addr", node:address "n1", ...)) end
@@ -130,7 +130,7 @@ describe("replay", function()
     has(expect.exit(2, replay(folder .. "/backup")), "no entries", "--history")
   end)
 
-  -- A folder whose log has an INIT, and then these entries: { type, payload }.
+  -- Makes a folder whose log has an INIT, and then these entries: { type, payload }.
   local function forged(name, list)
     table.insert(list, 1, { 2, { bundle = fsm.bundle(app(1, 1000)), config = {}, format_level = 1,
       settings = { session_window = 128 } } })
@@ -256,7 +256,7 @@ describe("replay", function()
       end
     end)
 
-    for what, orders in pairs { ["is nearly full"] = { free_mib = 400 }, ["refuses a write"] = { full = true } } do
+    for what, faults in pairs { ["is nearly full"] = { free_mib = 400 }, ["refuses a write"] = { full = true } } do
       (shim.library() and cluster.it or pending)("is given up when the disk " .. what, function()
         local zero, _ <close> = start { 10 }, node
         expect.exit(0, ask("backup", folder .. "/early"))
@@ -264,8 +264,8 @@ describe("replay", function()
         expect.exit(0, ask "snapshot")
         add(1)
         assert.are.equal(2, files())
-        shim.set(node, "n1", orders)
-        if orders.full then assert.are_not.equal(0, (ask "snapshot")) end
+        shim.set(node, "n1", faults)
+        if faults.full then assert.are_not.equal(0, (ask "snapshot")) end
         cluster.eventually("one snapshot is left", function() return files() == 1 end)
         shim.set(node, "n1", {})
         cluster.eventually("the log is cut", function()

@@ -7,7 +7,7 @@ local file = folder.path .. "/cluster.secret"
 
 local function run(format, ...) return shell.run("cd '%s' && '%s' " .. format, folder.path, shell.program, ...) end
 
--- `start` with these flags ends at once, with usage as its exit code. What it says.
+-- Runs `start` with these flags, which must end at once with a usage error. Returns its output.
 local function refused(format, ...)
   local text = expect.exit(2, run("start --id n1 --data '%s/n1' " .. format, folder.path, ...))
   return (text:gsub(shell.program:gsub("%p", "%%%0"), "moonclave"):gsub("^moonclave: start: ", ""))

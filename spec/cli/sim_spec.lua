@@ -3,7 +3,7 @@ local expect = require "support.expect"
 local shell = require "support.shell"
 local program = (os.getenv "MOONCLAVE_BUILD" or "build") .. "/moonclave"
 
--- Exit code, what it printed, what it complained of.
+-- Returns the exit code, standard output and standard error.
 local function run(arguments) return shell.run_apart(("'%s' %s"):format(program, arguments)) end
 
 describe("moonclave sim", function()
@@ -18,7 +18,7 @@ describe("moonclave sim", function()
     assert.matches("\n  sim ", select(2, run "help"), 1, true)
   end)
 
-  -- what is typed, the exit code, what is said
+  -- Each row has the command line, the exit code, and a part of the error.
   local mistakes = {
     { "sim", 2, "sim: which app?" },
     { "sim examples/kv --seds 3", 2, "sim: there is no flag --seds: did you mean --seeds?" },

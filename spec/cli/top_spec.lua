@@ -1,4 +1,4 @@
--- `moonclave top` on a terminal of 80 by 24, as tmux has it, over a cluster that lives and loses nodes.
+-- `moonclave top` on a terminal of 80 by 24, in tmux, with a real cluster that loses nodes.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -91,7 +91,7 @@ describe("moonclave top", function()
     sees "\n[> ] n1 +voter follower "
   end)
 
-  cluster.it("says why an order is refused, and adds by name and address", function()
+  cluster.it("says why a change is refused, and adds by name and address", function()
     keys "a"
     sees "add %(ID HOST:PORT of a node started with %-%-join%): _"
     keys "n4 Enter"

@@ -1,5 +1,5 @@
--- A whole app in one process, without a cluster: its api in an API VM, wired to its fsm; requests go to and fro as
--- JSON and bytes, as clients see them. What a real cluster adds is time and failure: `fail_next` plays those.
+-- Runs a whole app in one process, without a cluster: its api in an API VM, connected to its fsm. Requests and
+-- responses are JSON and bytes, as clients see them. `fail_next` plays the failures that a real cluster adds.
 local base = require "native.base"
 local fsm = require "native.machine"
 local http = require "native.http"

@@ -2,7 +2,8 @@
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
--- app, mistake, the right text, the wrong text, what the simulator says, the file (fsm.lua)
+-- Each row has the app, the mistake, the right text, the wrong text, what the simulator says, and the file (default:
+-- fsm.lua).
 local MISTAKES = {
   { "locks", "never expires", "expire(state.leases, name, lease.ends)", "", "model" },
   { "locks", "expires early", "name, lease.ends)", "name, ctx.time + 1)", "model" },

@@ -48,11 +48,11 @@ describe("a session", function()
 
   it("has no more under way than the cluster keeps replies for", function()
     with(1, { window = 4 }, function(client, nodes)
-      local bodies, now, most = {}, 0, 0
+      local bodies, now, peak = {}, 0, 0
       local real = nodes.machine.command
       nodes.machine.command = function(self, ...)
         now = now + 1
-        most = math.max(most, now)
+        peak = math.max(peak, now)
         cluster.sleep(2)
         now = now - 1
         return real(self, ...)
@@ -60,7 +60,7 @@ describe("a session", function()
       for i = 1, 40 do bodies[i] = function() assert(client:propose "add") end end
       cluster.all(bodies)
       assert.are.equal(40, nodes.machine.done)
-      assert.is_true(most >= 2 and most <= 4, most .. " at once")
+      assert.is_true(peak >= 2 and peak <= 4, peak .. " at once")
       local _, err = nil, nil
       nodes[1].fault = function(request) return request.method == "command/add" and { lose = true } or nil end
       for i = 1, 4 do bodies[i] = function() client:propose("add", {}, { timeout = 0.4 }) end end
@@ -111,7 +111,7 @@ describe("members", function()
     nodes[3].port = nil
     nodes[3]:listen()
     assert.are.equal(3, client:propose "add")
-    cluster.eventually("the new place of n3", function()
+    cluster.eventually("the new address of n3", function()
       client:query "get"
       return nodes[3].seen[#nodes[3].seen] == "query/get"
     end)
@@ -263,7 +263,7 @@ describe("closing", function()
 end)
 
 describe("a plain script, which blocks", function()
-  -- Runs Lua text with the nodes' addresses as its arguments; all it printed.
+  -- Runs Lua text with the nodes' addresses as its arguments. Returns everything that it has printed.
   local function script(nodes, text, begun)
     local path = os.tmpname()
     cluster.write_file(path, text)

@@ -1,5 +1,5 @@
--- The client against nodes that the spec plays: connections that break at every byte, silence, garbage, refusals. What
--- must never be: a wrong answer, a command done twice, a call that goes on past its time.
+-- The client against nodes that the spec plays: connections that break at every byte, silence, garbage and refusals.
+-- The client must never give a wrong answer, do a command twice, or go on past its timeout.
 local cluster = require "support.cluster"
 local fake = require "support.fake_nodes"
 local moonclave = require "moonclave"

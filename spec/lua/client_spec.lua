@@ -30,7 +30,7 @@ function fsm.queries.repeated(_, query) return query.text:rep(query.times) end
 return fsm
 ]]
 
--- body(c, addresses, folder) with a cluster that runs the app above.
+-- Calls body(c, addresses, folder) with a cluster that runs the app above.
 local function with_cluster(body)
   cluster.run(function()
     local folder = cluster.folder()
@@ -53,7 +53,7 @@ end
 
 local function seconds() return uv.hrtime() / 1e9 end
 
--- Adds one by one, a number a line, until the file it is given is there. Blocking, as plain scripts are.
+-- This script adds 1 again and again and prints each sum, until the given file exists. It blocks, as plain scripts do.
 local INCREMENTS = [[
 local moonclave = require "moonclave"
 local stop = table.remove(arg, 1)
@@ -253,7 +253,7 @@ describe("a client of three nodes", function()
   end)
 end)
 
--- Many coroutines on luv's loop, some of them on a client that nobody closes.
+-- This script runs many coroutines on luv's loop. Some of them use a client that is never closed.
 local COROUTINES = [[
 local moonclave, uv = require "moonclave", require "luv"
 local client = assert(moonclave.connect { addresses = { table.unpack(arg) }, loop = "luv" })

@@ -1,4 +1,5 @@
--- The judge is judged: known histories, and small random ones against trying every order.
+-- Tests the linearizability checker with known histories, and compares it with a search of all orders on small random
+-- ones.
 local generator = require "support.generator"
 local linearizable = require "moonclave.linearizable"
 
@@ -148,7 +149,7 @@ but this operation had yet to see that value, and nothing could write it again:
   end)
 end)
 
--- Every order of the operations and every choice of the unknown ones: slow, and plainly right.
+-- Tries every order of the operations and every choice of the unknown ones. This is slow, and obviously right.
 local function brute_force(list)
   local used = {}
   local function apply(op, value)
@@ -214,7 +215,7 @@ describe("the search", function()
     assert.truthy(counts[true] > 1000 and counts[false] > 1000)
   end)
 
-  -- Clients of a store that is right: each operation takes effect at one moment between its ends.
+  -- Makes a history of a correct store: each operation takes effect at one moment between its start and its end.
   local function run_of_a_store(seed, clients, operations, unknown_percent)
     local random, list, value, time = generator(seed), {}, nil, 0
     local busy = {}

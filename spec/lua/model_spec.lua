@@ -1,5 +1,5 @@
--- The judge of any service by the user's model, judged itself: known histories, small random ones against trying every
--- order, long ones of a service that is right and of one that lies once.
+-- Tests the checker for a user's model with known histories, with small random ones against a search of all orders, and
+-- with long ones of a correct service and of one that gives one wrong answer.
 local checker = require "moonclave.linearizable.model"
 local generator = require "support.generator"
 
@@ -162,7 +162,7 @@ local counter = {
   end,
 }
 
--- Every order, and every choice of the unknown ones.
+-- Tries every order, and every choice of the unknown operations.
 local function brute_force(list)
   local used = {}
   local function extend(state)
@@ -217,7 +217,7 @@ describe("the search", function()
     assert.is_true(counts[true] > 300 and counts[false] > 1000)
   end)
 
-  -- Clients of a map that is right: each operation takes effect at one moment between its ends.
+  -- Makes a history of a correct map: each operation takes effect at one moment between its start and its end.
   local map = {
     partition = function(one) return one.arguments.key end,
     step = function(value, one)

@@ -79,7 +79,7 @@ function M.create(path)
   local function check(name, done, why, number)
     if done then return done end
     fail(DISK_FULL[number] and "disk_full" or "io_error", "%s cannot be written: %s%s", name or "stdout", why,
-      DISK_FULL[number] and ": the partial file is removed; free some space, or choose another place" or "")
+      DISK_FULL[number] and ": the partial file is removed; free some space, or choose another folder" or "")
   end
   if partial then file = check(partial, program.open_private(partial, "w")) end
   program.protect_output(partial)

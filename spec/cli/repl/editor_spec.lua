@@ -21,7 +21,8 @@ for number = 1, math.huge do
 end
 ]]
 
--- Runs the test with a function that types text, or keys by tmux's names, and Enter: it returns what the editor does.
+-- Runs the test with a function that types text, or keys by tmux's names, and then Enter. That function returns the
+-- editor's result.
 local function edit(test)
   cluster.run(function()
     local sanitizers = "LD_PRELOAD=" .. (os.getenv "LD_PRELOAD" or "")

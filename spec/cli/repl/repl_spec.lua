@@ -10,7 +10,7 @@ local shell = require "support.shell"
 local uv = require "luv"
 local voters = require "moonclave.cli.voters"
 
--- Runs the program; exit code, standard output, standard error. `input`: what comes by a pipe.
+-- Runs the program with `input` in a pipe. Returns the exit code, standard output and standard error.
 local function run(arguments, input)
   local given = os.tmpname()
   shell.write(given, input or "")
@@ -20,7 +20,7 @@ local function run(arguments, input)
 end
 
 describe("an input", function()
-  -- text, is Enter its end?
+  -- Each row has a text, and whether Enter ends the input.
   for _, row in ipairs {
     { "1 + 1", true }, { "members()", true }, { "", true }, { "-- a remark", true }, { "x = 1", true },
     { "put{", false }, { "put{ key = 'a',", false }, { "1 +", false }, { "for i = 1, 2 do", false },
@@ -132,7 +132,7 @@ describe("Tab", function()
   }
   local function tab(text, cursor) return { completer.complete(context, text, cursor or #text) } end
 
-  -- what stands before the cursor, what it becomes (nil: as it was), what is listed
+  -- Each row has the text before the cursor, its completion (nil if it stays), and the names that are listed.
   for _, row in ipairs {
     { "mem", "members(" }, { "x = mem", "x = members(" }, { "pu", "put{" }, { "pri", "print" },
     { "print", nil, "print    printer\n" }, { "string.for", "string.format(" }, { "text:for", "text:format(" },
@@ -174,7 +174,8 @@ describe("Tab", function()
 end)
 
 describe("before a change of voters", function()
-  -- What a leader, n1, says of its members: their ids, the silent ones with a mark.
+  -- Returns the members as the leader n1 lists them. The argument has their ids, with a suffix on those that are
+  -- silent.
   local function members(ids, leader)
     local list = {}
     for i, id in ipairs(ids) do
@@ -325,7 +326,7 @@ describe("moonclave repl", function()
     end)
 
     it("says what went wrong, and the line that matters", function()
-      -- expressions, what is said of the last
+      -- Each row has expressions, and the error of the last one.
       for _, row in ipairs {
         { { "memberss()" }, "did you mean members?" },
         { { "local a = 1\na = a + nil" }, "attempt to perform arithmetic on a nil value\n  2 | a = a + nil\n" },
@@ -359,7 +360,7 @@ describe("moonclave repl", function()
     end)
 
     it("does what a newcomer means, or says how it is written", function()
-      -- an input, what it prints
+      -- Each row has an input, and what it prints.
       for _, row in ipairs {
         { "members", "id +address +role" }, { "status", "applied_index = " }, { "help", "Lua, with functions" },
         { "?", "Lua, with functions" }, { "? transfer", "transfer leadership" }, { "help put", "put{ key = " },
@@ -370,7 +371,7 @@ describe("moonclave repl", function()
         assert.same({ 0, "" }, { code, complaint }, row[1])
         assert.truthy(text:find(row[2]) or text:find(row[2], 1, true), row[1] .. ": " .. text)
       end
-      -- an input, how it is written
+      -- Each row has an input, and the right form that the error shows.
       for _, row in ipairs {
         { 'get "a"', 'get takes one table: get{ key = "a" }' },
         { "get(greeting)", "get takes one table: get{ key = string }" },
@@ -535,8 +536,8 @@ error "not reached"
       assert.equal(0, code)
       assert.equal("n2\nvvv\ntrue\ntable\n0\nk2\tvv\nk3\tvvv\nk9\ntrue\n3\nstate.items.k1 (2 keys)\n" ..
         "nil\nnil\nnil\ntrue\n", text)
-      for place, items in pairs { [data] = "state.items", [address] = "at(status().applied_index).items" } do
-        assert.same({ 0, "k2\nk1\n7\tvvv\t-1\ta\n", "" }, { run { place, "-e", "t = " .. items, "-e",
+      for target, items in pairs { [data] = "state.items", [address] = "at(status().applied_index).items" } do
+        assert.same({ 0, "k2\nk1\n7\tvvv\t-1\ta\n", "" }, { run { target, "-e", "t = " .. items, "-e",
           'for k in range(t, { from = "k1", after = "k3", reverse = true }) do print(k) end', "-e",
           'k, v = at(t, rank(t, "k3"))', "-e",
           'print(count(t, { after = "k2", to = "k9" }), v.value, unkey(key(-1, "a")))' } })
@@ -560,7 +561,7 @@ error "not reached"
     end)
 
     it("lets nothing be written there, and nothing run on for ever", function()
-      -- what is run, what is said
+      -- Each row has an input, and a part of its error.
       for _, row in ipairs {
         { "state.x = 1", "state cannot be written here" },
         { "local a = 1\na()", "attempt to call a number value (local 'a')\n  2 | a()\n" },

@@ -32,7 +32,7 @@ local function ask(screen, text)
   return screen:expect("\n" .. PROMPT .. "$"), before
 end
 
--- Ctrl-C to a loop without end; again where it came before the loop had begun.
+-- Sends Ctrl-C to an endless loop, and repeats it if it came before the loop had begun.
 local function cancel(screen, prompt)
   local pressed_at
   screen:type "while true do end\n"
@@ -47,8 +47,8 @@ local function cancel(screen, prompt)
   end)
 end
 
--- A screen without what differs from run to run: the version, ports, who is asked while nobody leads, terms, indexes,
--- how long things took, and the numbers of a row about a server.
+-- Returns a screen without what differs from run to run: the version, ports, the node that is asked while none leads,
+-- terms, indexes, durations, and the numbers in a member's row.
 local function alike(text)
   return (text:gsub("moonclave %d+%.%d+%.%d+:", "moonclave VERSION:"):gsub("127%.0%.0%.1:%d+", "127.0.0.1:PORT")
     :gsub("n%d no leader t%d+ #%d+>", "ID no leader tTERM #INDEX>"):gsub("t%d+ #%d+>", "tTERM #INDEX>")
@@ -67,7 +67,7 @@ local function see(screen, lines)
   return text
 end
 
--- The leader hands over to this node.
+-- Transfers leadership to this node.
 local function lead(c, id, dead)
   local first = c:leader(dead)
   if first ~= id then
@@ -134,7 +134,7 @@ n1 leader t1 #3> delete{ key = "none" }
 error: not_found: there is no such key
 n1 leader t1 #4>]]
 
-    -- A fourth server: asked for before it runs, a learner, a voter.
+    -- A fourth server is added before it runs. It becomes a learner, then a voter.
     local port, http_port = cluster.free_port(c.claims), cluster.free_port(c.claims)
     screen:type 'add{ id = "n4", addr'
     screen:keys "Tab"
@@ -179,7 +179,7 @@ n4  127.0.0.1:25004  voter  follower      7    0    12 ms
 -- 5.4 ms
 n1 leader t1 #7>]]
 
-    -- It takes over, and dies in the middle of a line: the line stays, the prompt before it changes.
+    -- The new server becomes the leader, and dies while a line is typed. The line stays, and its prompt changes.
     screen:type 'transfer "n'
     screen:keys "Tab"
     shows [[
@@ -220,7 +220,7 @@ n4: Connection refused
 -- 20.3 ms
 n2 leader t3 #10>]]
 
-    -- What is left is said before anything goes.
+    -- The prompt says what will be left before it removes a server.
     screen:type 'remove "n1"\n'
     shows [[
 n2 leader t3 #10> remove "n1"
@@ -253,7 +253,7 @@ n1 follower t3 #11> \use
 everything goes to the leader
 n2 leader t3 #11>]]
 
-    -- The same again and again, also where the window becomes another; and the end, which leaves nothing behind.
+    -- \watch repeats an expression, also after the window is resized. Ending the prompt leaves nothing behind.
     screen:type "\\watch 0.2 members()\n"
     shows [[
 every 0.2 s (Enter or Ctrl-C ends it): members()
