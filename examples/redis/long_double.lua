@@ -33,11 +33,28 @@ local function divide(n, divisor)
   return rest
 end
 
--- Multiplies by base ^ power, where the base is 2 or 10. Returns whether a negative power left a remainder.
-local function scale(n, base, power)
-  local stride, inexact = base == 2 and LIMB or 9, false
-  for left = math.abs(power), 1, -stride do
-    local factor = math.tointeger(base ^ math.min(left, stride))
+-- Multiplies by 2 ^ power. Returns whether a negative power left a remainder.
+local function shift(n, power)
+  local size, limbs, factor = #n, math.abs(power) // LIMB, 1 << math.abs(power) % LIMB
+  if size == 0 then return false end
+  if power >= 0 then
+    multiply(n, factor, 0)
+    table.move(n, 1, #n, limbs + 1)
+    for i = 1, limbs do n[i] = 0 end
+    return false
+  end
+  local inexact = false
+  limbs = math.min(limbs, size)
+  for i = 1, limbs do inexact = inexact or n[i] > 0 end
+  table.move(n, limbs + 1, limbs + size, 1)
+  return divide(n, factor) > 0 or inexact
+end
+
+-- Multiplies by 10 ^ power. Returns whether a negative power left a remainder.
+local function scale(n, power)
+  local inexact = false
+  for left = math.abs(power), 1, -9 do
+    local factor = math.tointeger(10 ^ math.min(left, 9))
     if power > 0 then multiply(n, factor, 0) elseif divide(n, factor) > 0 then inexact = true end
   end
   return inexact
@@ -49,10 +66,10 @@ local function bits(n)
   return n[1] and (#n - 1) * LIMB + size or 0
 end
 
--- Drops the lowest binary digits, and rounds half to even. `inexact`: the true value is a little greater.
+-- Drops the lowest binary digits, and rounds half to even. `inexact` is true if the real value is a little greater.
 local function drop(n, digits, inexact)
   if digits <= 0 then return end
-  inexact = scale(n, 2, 1 - digits) or inexact
+  inexact = shift(n, 1 - digits) or inexact
   if divide(n, 2) == 1 and (inexact or (n[1] or 0) & 1 == 1) then multiply(n, 1, 1) end
   n.exponent = n.exponent + digits
 end
@@ -64,7 +81,7 @@ end
 
 -- ---- for commands ----
 
--- The number in a text; nil if Redis would refuse the text.
+-- Returns the number in a text, or nil if Redis would refuse the text.
 function long_double.read(text)
   local double = #text < 5120 and parse.strtod(text)
   if not double then return nil end
@@ -84,15 +101,15 @@ function long_double.read(text)
   else
     power = power - #fraction
     n.exponent = power < 0 and 4 * power - DIGITS - 2 or 0 -- enough digits for the quotient
-    scale(n, 2, -n.exponent)
+    shift(n, -n.exponent)
   end
-  round(n, scale(n, 10, power))
+  round(n, scale(n, power))
   return n[1] and not n.infinite and n or nil
 end
 
 local function add(a, b)
   if a.exponent < b.exponent then a, b = b, a end
-  scale(a, 2, a.exponent - b.exponent)
+  shift(a, a.exponent - b.exponent)
   local top = math.max(#a, #b)
   while top > 1 and a[top] == b[top] do top = top - 1 end
   local sum, sign, carry = { exponent = b.exponent }, a.negative == b.negative and 1 or -1, 0
@@ -107,12 +124,12 @@ local function add(a, b)
   return sum
 end
 
--- The sum as a text. Both numbers are used up.
+-- Returns the sum as a text. Both numbers are changed.
 function long_double.sum(a, b)
   local n = a.infinite and a or b.infinite and b or add(a, b)
   if n.infinite then parse.fail "increment would produce NaN or Infinity" end
-  scale(n, 10, 17)
-  scale(n, 2, math.max(n.exponent, 0))
+  scale(n, 17)
+  shift(n, math.max(n.exponent, 0))
   drop(n, -n.exponent)
   local sign, digits = n[1] and n.negative and "-" or "", ""
   while n[1] or #digits < 18 do digits = ("%09d"):format(divide(n, 1000000000)) .. digits end
