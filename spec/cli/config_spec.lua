@@ -125,7 +125,7 @@ describe("moonclave config", function()
       assert.is_truthy(out:find(part, 1, true), out)
       assert.are.equal(1, select(2, out:gsub("\n", "")))
     end
-    local out = expect.exit(2, config(c, "n1", "get", "waiting_mx"))
+    local out = expect.exit(2, config(c, "n1", "get", "waiting_requests_mx"))
     assert.is_truthy(out:find("did you mean waiting_requests_max?", 1, true), out)
     assert.are.equal(before, done(c, "n1", "list", "--json"))
 

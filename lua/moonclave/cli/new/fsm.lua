@@ -10,7 +10,7 @@ fsm.arguments = { list = { after = "string", limit = "integer" } }
 
 -- The first state. `config` is the app_config of the node that started the cluster.
 function fsm.init(config)
-  return { items = {}, most = config.most or 1000000 }
+  return { items = {}, count_max = config.count_max or 1000000 }
 end
 
 local function refuse(code, message) return nil, { code = code, message = message } end
@@ -26,7 +26,7 @@ function fsm.commands.add(state, command)
   local wrong = objection(command)
   if wrong then return refuse("bad_request", wrong) end
   local count = (state.items[command.name] or 0) + command.count
-  if count > state.most then return refuse("too_many", ("at most %d of an item"):format(state.most)) end
+  if count > state.count_max then return refuse("too_many", ("at most %d of an item"):format(state.count_max)) end
   state.items[command.name] = count
   return { name = command.name, count = count }
 end
