@@ -139,8 +139,8 @@ function cluster.members() end
 ---@class moonclave.setting
 ---@field value integer
 ---@field default integer
----@field least integer
----@field most integer
+---@field min integer
+---@field max integer
 ---@field unit string           "ms", "bytes", "0 or 1" ...
 ---@field scope "cluster"|"node"
 ---@field source "default"|"file"|"flag"|"cluster"|"changed"
