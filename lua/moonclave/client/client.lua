@@ -368,7 +368,7 @@ function client:contact_any(addresses, deadline)
     local call = { name = "members", method = "members", params = NO_PARAMS, safe = true, effect = false,
       target = address }
     local members, err = retry.ask(self, call, channel.clock() + math.max(share, 0.01))
-    if members then
+    if not err then
       self:learn(members)
       return true
     end
