@@ -1,5 +1,5 @@
 /*
- * The history that `moonclave replay` needs: an older snapshot, called the base, and the log after it. When Raft
+ * The history that `inspect replay` needs: an older snapshot, called the base, and the log after it. When Raft
  * releases the log up to some index, the store deletes it only up to the last snapshot at or before that index. Raft
  * does not know about the extra entries. All of this runs on the snapshot thread.
  */
