@@ -214,7 +214,7 @@ describe("a worker", function()
     end)
   end
 
-  cluster.it("hears from a node that has stopped that a request was not done", function()
+  cluster.it("learns from a node that has stopped that a request was not done", function()
     local c <close> = node {}
     c:start()
     cluster.all { function()

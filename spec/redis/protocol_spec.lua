@@ -380,7 +380,7 @@ describe("the Redis port", function()
     local full = client:receive()
     refused("max number of clients", full)
     for _, other in ipairs(others) do other:close() end
-    cluster.eventually("there is room", function() return client:call("GET", "a").err ~= full.err end)
+    cluster.eventually("the state has space again", function() return client:call("GET", "a").err ~= full.err end)
     assert.same(QUEUED, client:call "INCR")
     refused("^EXECABORT", client:call "EXEC")
     assert.matches(" db=1 ", client:call("CLIENT", "INFO"))
@@ -477,10 +477,10 @@ describe("the Redis port", function()
     local function count(name) return tonumber(client:call "INFO":match(name .. ":(%d+)")) end
     local status = "/proc/" .. count "process_id" .. "/status"
     local function resident() return cluster.read_file(status):match "VmRSS:%s*(%d+)" * 1024 end
-    local before, strangers, last = resident(), {}, 0
+    local before, anonymous, last = resident(), {}, 0
     for i = 1, 16 do
-      strangers[i] = connect(c)
-      strangers[i]:write(("x\n"):rep(1 << 20))
+      anonymous[i] = connect(c)
+      anonymous[i]:write(("x\n"):rep(1 << 20))
     end
     cluster.eventually("the node stops serving them", function()
       local served = count "commands_processed" - last
@@ -488,7 +488,7 @@ describe("the Redis port", function()
       return served == 1 and last > 100
     end)
     if not os.getenv "LD_PRELOAD" then assert.is_true(resident() < before + (12 << 20)) end
-    for _, stranger in ipairs(strangers) do stranger:close() end
+    for _, one in ipairs(anonymous) do one:close() end
   end)
 
   cluster.it("takes a token as the password, and keeps to its role", function()

@@ -1,20 +1,11 @@
 /* See auth.h. */
 #include "server/auth.h"
 
-#include "base/memory.h"
 #include "server/internal.h"
 
 #include <strings.h>
-#include <sys/stat.h>
 
 #define GRACE_MS 5000 /* how long running requests and other nodes may continue without a valid secret */
-
-struct auth {
-    struct secrets secrets;                               /* none: every client has full access */
-    struct tls_certificate *certificate;                  /* of the HTTP and Redis ports; null: they do not use TLS */
-    struct stat secrets_seen, certificate_seen, key_seen; /* the files when they were last read */
-    uint64_t changed_ms;                                  /* when the secrets last changed; 0: long ago */
-};
 
 static const struct access full_access = {.role = ROLE_ADMIN}; /* if there is no secret */
 static const struct access anonymous = {.role = ROLE_ANYBODY};
@@ -47,7 +38,7 @@ static enum error_code read_secrets(struct server *server, struct error *error)
 {
     struct secrets secrets;
     enum error_code code = secrets_read(server->options.secret_file, &secrets, error);
-    if (code == ERROR_OK) server->auth->secrets = secrets;
+    if (code == ERROR_OK) server->auth.secrets = secrets;
     return code;
 }
 
@@ -56,15 +47,15 @@ static enum error_code read_certificate(struct server *server, struct error *err
     const struct server_options *options = &server->options;
     struct tls_certificate *certificate = tls_certificate_read(options->tls_cert, options->tls_key, error);
     if (certificate == NULL) return ERROR_USAGE;
-    tls_certificate_free(server->auth->certificate);
-    server->auth->certificate = certificate;
+    tls_certificate_free(server->auth.certificate);
+    server->auth.certificate = certificate;
     return ERROR_OK;
 }
 
 enum error_code auth_open(struct server *server, struct error *error)
 {
     const struct server_options *options = &server->options;
-    struct auth *auth = server->auth = memory_zero(1, sizeof *auth);
+    struct auth *auth = &server->auth;
     has_changed(options->secret_file, &auth->secrets_seen);
     has_changed(options->tls_cert, &auth->certificate_seen);
     has_changed(options->tls_key, &auth->key_seen);
@@ -72,15 +63,9 @@ enum error_code auth_open(struct server *server, struct error *error)
     return code == ERROR_OK && options->tls_cert != NULL ? read_certificate(server, error) : code;
 }
 
-void auth_free(struct auth *auth)
-{
-    tls_certificate_free(auth->certificate);
-    memory_free(auth);
-}
-
 bool auth_reload(struct server *server)
 {
-    struct auth *auth = server->auth;
+    struct auth *auth = &server->auth;
     const struct server_options *options = &server->options;
     uint64_t now_ms = net_turn_ms(server->net);
     struct error error = {.code = ERROR_OK};
@@ -106,12 +91,12 @@ bool auth_reload(struct server *server)
 
 bool auth_required(const struct server *server)
 {
-    return server->auth->secrets.count > 0;
+    return server->auth.secrets.count > 0;
 }
 
 struct tls *auth_certificate_tls(struct server *server)
 {
-    return server->auth->certificate != NULL ? tls_serve(server->auth->certificate) : NULL;
+    return server->auth.certificate != NULL ? tls_serve(server->auth.certificate) : NULL;
 }
 
 /* ---- credentials that become invalid ---- */
@@ -156,7 +141,7 @@ static enum error_code check(const struct server *server, const struct credentia
                              struct access *access, struct error *error)
 {
     if (!access_parse(slice_text(credential->identity), access) ||
-        (!known && !secrets_accept(&server->auth->secrets, credential)))
+        (!known && !secrets_accept(&server->auth.secrets, credential)))
         return error_set(error, ERROR_UNAUTHORIZED, "this token is from another cluster, or was modified");
     if (has_expired(access))
         return error_set(error, ERROR_UNAUTHORIZED, "this token has expired: `moonclave token` makes a new one");
@@ -175,7 +160,7 @@ static bool find_key(void *context, struct slice key_name, struct credential *cr
     const struct server *server = context;
     struct access access;
     struct error error;
-    return secrets_find_key(&server->auth->secrets, key_name, credential) &&
+    return secrets_find_key(&server->auth.secrets, key_name, credential) &&
            check(server, credential, true, &access, &error) == ERROR_OK;
 }
 
@@ -188,19 +173,19 @@ struct tls *auth_connect(struct server *server)
 {
     struct credential credential;
     if (!auth_required(server)) return NULL;
-    secrets_credential(&server->auth->secrets, "node", &credential);
+    secrets_credential(&server->auth.secrets, "node", &credential);
     return tls_connect(&credential);
 }
 
 bool auth_accepts(const struct server *server, const struct credential *credential)
 {
-    return credential == NULL || secrets_accept(&server->auth->secrets, credential);
+    return credential == NULL || secrets_accept(&server->auth.secrets, credential);
 }
 
 bool auth_prefers(const struct server *server, const struct credential *credential)
 {
     struct credential ours;
-    secrets_credential(&server->auth->secrets, "node", &ours);
+    secrets_credential(&server->auth.secrets, "node", &ours);
     return credential != NULL && credential_equal(credential, &ours);
 }
 

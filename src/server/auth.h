@@ -30,8 +30,6 @@ bool auth_prefers(const struct server *server, const struct credential *credenti
 
 /* ---- within server/ ---- */
 
-struct auth;
-
 /* Who the client of a connection is. */
 struct principal {
     struct access access;
@@ -41,7 +39,6 @@ struct principal {
 };
 
 enum error_code auth_open(struct server *server, struct error *error); /* reads the secret file and the certificate */
-void auth_free(struct auth *auth);
 /* Reads the files again if they have changed. Call it once a second. Returns true if the secrets are new. */
 bool auth_reload(struct server *server);
 struct tls *auth_certificate_tls(struct server *server); /* for a new connection; null: there is no certificate */

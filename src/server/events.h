@@ -10,7 +10,7 @@
 
 /* Records an event. `data` is a msgpack map, which is copied. May be called from within the host. */
 void events_note(struct server *server, enum event_type type, struct slice data);
-/* Records a DENIED or ACTED event. `identity` is "" for an anonymous client, and `asked` names its request. */
+/* Records a DENIED or AUDIT event. `identity` is "" for an anonymous client, and `asked` names its request. */
 void events_audit(struct server *server, enum event_type type, const char *identity, struct slice asked,
                   const char *address);
 /* Serves the subscribers at the end of the turn. Call it when a worker may have become able to take events. */

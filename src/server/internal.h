@@ -18,8 +18,16 @@
 
 #include <stdio.h>
 #include <string.h>
+#include <sys/stat.h>
 
 #define NAME_MAX_BYTES 256 /* of a command or query */
+
+struct auth {
+    struct secrets secrets;                               /* none: every client has full access */
+    struct tls_certificate *certificate;                  /* of the HTTP and Redis ports; null: they do not use TLS */
+    struct stat secrets_seen, certificate_seen, key_seen; /* the files when they were last read */
+    uint64_t changed_ms;                                  /* when the secrets last changed; 0: long ago */
+};
 
 struct kept_event {
     uint64_t time_ms;
@@ -52,12 +60,12 @@ struct server {
     struct host *host; /* null before server_start */
     const struct settings *settings;
     uint64_t started_ms;
-    bool caught_up; /* at least once since the start, so revoked names and the app's roles are known */
+    bool caught_up; /* the node has once applied all that was committed, so it knows roles and revoked names */
     bool stopping, closed;
 
     struct server_app app;
     struct buffer about, openapi; /* descriptions of the app, kept until it changes; empty: not made yet */
-    struct auth *auth;
+    struct auth auth;
     struct events events;
     struct redis *redis; /* null: there is no Redis port */
     struct server_metrics metrics;

@@ -1,8 +1,7 @@
 /*
  * Live queries of clients: one answer over HTTP or msgpack-RPC, or a stream of server-sent events.
  *
- * The host does the waiting (host/requests/live.c). This file checks the client's rights before every
- * result.
+ * The host does the waiting (host/requests/live.c). This file checks the client's rights before every result.
  *
  * A stream asks for the next result only when the last one has been sent. So a client that does not read holds one
  * result in memory, and then gets the newest.
@@ -18,8 +17,8 @@
 #include "server/options.h"
 
 #define COMMENT_MS   50000 /* many proxies close a stream that is quiet for a minute */
-#define WITHHELD_MS  50
-#define FAILURES_MAX 3 /* in a row; then the stream ends, so that the client can try another node */
+#define WITHHELD_MS  50    /* between checks whether api.lua is loaded */
+#define FAILURES_MAX 3     /* in a row; then the stream ends, so that the client can try another node */
 
 struct live_query {
     struct connection *connection;
@@ -56,7 +55,7 @@ static struct web_connection *web_of(const struct live_query *live)
     return (struct web_connection *)live->connection;
 }
 
-static void ask(void *context)
+static void submit(void *context)
 {
     struct live_query *live = context;
     struct server *server = live->connection->server;
@@ -135,7 +134,8 @@ static void stream_result(struct live_query *live, struct slice reply)
     web_write(web_of(live), buffer_slice(&event->text), false);
 }
 
-/* Asks again only if the host has waited: a prompt refusal would be repeated without a pause. */
+/* Sends the error. The stream goes on only if the host has waited, because a prompt refusal would be repeated without a
+ * pause. */
 static void stream_failure(struct live_query *live, const struct reply *reply)
 {
     const struct server *server = live->connection->server;
@@ -175,11 +175,11 @@ void web_refuse(struct web_connection *connection, const struct http_request *ht
 void live_begin(struct connection *connection, uint64_t id, const struct request *query, const struct live_options *how)
 {
     struct live_query *live = memory_alloc(sizeof *live + query->body.size);
-    *live = (struct live_query){connection, id, *query, *how, .deferred = {.run = ask, .context = live}};
+    *live = (struct live_query){connection, id, *query, *how, .deferred = {.run = submit, .context = live}};
     live->query.body.data = memcpy(live + 1, query->body.data, query->body.size);
     if (how->streams) web_of(live)->source = (struct web_source){wanted, live_free, live};
     if (how->streams && !host_ready(connection->server->host)) begin_stream(live);
-    ask(live);
+    submit(live);
 }
 
 static void pass_on(struct live_query *live, const struct reply *reply)

@@ -322,8 +322,8 @@ static enum error_code serve(struct rpc_client *client, uint64_t id, const struc
     struct slice name = message->method, params = message->params;
     const struct operation *operation = operation_of_method(message->method, &name);
     if (is_wrong_cluster(client, operation)) return refuse_wrong_cluster(client, id);
-    bool only_reads =
-        client->base.principal.access.role == ROLE_READ; /* an anonymous client must not learn which names exist */
+    /* An anonymous client must not learn which names exist. */
+    bool only_reads = client->base.principal.access.role == ROLE_READ;
     enum role needed = operation != NULL                                               ? operation->role
                        : only_reads && fsm_has_command(client->base.server->fsm, name) ? ROLE_WRITE
                                                                                        : ROLE_READ;

@@ -83,7 +83,7 @@ void server_close(struct server *server)
 
 void server_free(struct server *server)
 {
-    auth_free(server->auth);
+    tls_certificate_free(server->auth.certificate);
     for (size_t i = 0; i < server->events.ring_size; i++) buffer_deinit(&server->events.ring[i].data);
     memory_free(server->events.ring);
     outline_free(server->app.outline);

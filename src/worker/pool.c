@@ -19,10 +19,10 @@
 #include <inttypes.h>
 #include <sys/wait.h>
 
-/* Stalls are counted in ticks, not by the clock: a suspended machine must not fail_worker a handler. */
-#define TICKS           20 /* in api_stall_ms */
+/* Stalls are counted in ticks, not by the clock: a suspended machine must not look like a stalled handler. */
+#define TICKS           20 /* api_stall_ms is divided into so many ticks */
 #define TICKS_STALLED   18 /* so that the client has its answer within api_stall_ms */
-#define PAUSE_MS        50 /* after the second fault in a row */
+#define PAUSE_MS        50 /* delays the restart after the second fault in a row */
 #define PAUSE_DOUBLINGS 6
 #define FAULT_TEXT_MAX  100
 #define FINISH_MS       1000 /* for handlers that still wait when the node has stopped */
@@ -89,6 +89,7 @@ static void note_fault(struct workers *pool, const char *what, char id[17])
     buffer_deinit(&data);
 }
 
+/* A worker has ended before it loaded api.lua. `trial` means that it was the first to try the newest bundle. */
 static void start_failed(struct workers *pool, bool trial)
 {
     if (trial) server_api_failed(pool->server);
@@ -217,32 +218,26 @@ static bool receive(struct worker *worker, const struct link_head *head, struct 
     }
 }
 
-/* Returns the size of the whole messages. The worker may be dead afterwards. */
-static size_t receive_all(struct worker *worker, struct slice input)
+static void received(void *context)
 {
+    struct worker *worker = context;
+    struct slice input = net_stream_input(worker->stream);
     const struct settings *settings = worker->pool->settings;
     struct slice rest = input, body;
     struct link_head head;
     bool valid = true;
     while (valid && worker->state != WORKER_DEAD && link_next(&rest, &head, &body))
         valid = receive(worker, &head, body);
-    if (worker->state == WORKER_DEAD) return input.size;
+    if (worker->state == WORKER_DEAD) return;
+    net_stream_consume(worker->stream, input.size - rest.size);
     bool reads = net_stream_queued(worker->stream) <= settings->waiting_bytes_max + settings->api_memory_max / 2;
     if (!valid || !reads || head.size > settings->api_memory_max / 2) {
         fail_worker(worker, reads ? "sent a message that is not valid" : "asked for more than it read", 0);
         terminate(worker);
     }
-    return input.size - rest.size;
 }
 
-static void received(void *context)
-{
-    struct worker *worker = context;
-    size_t size = receive_all(worker, net_stream_input(worker->stream));
-    net_stream_consume(worker->stream, size);
-}
-
-/* ---- keeping them running ---- */
+/* ---- keeping the workers running ---- */
 
 /* Starts a worker that is to load `load`. Returns null if that has failed, and a pause has begun. */
 static struct worker *start(struct workers *pool, const struct buffer *load)
@@ -266,6 +261,8 @@ static struct worker *start(struct workers *pool, const struct buffer *load)
     return *last = worker;
 }
 
+/* A worker makes progress if it has begun new work, or is idle and reads its messages. A stalled one is interrupted, so
+ * that it reports a traceback, and is killed if it does not end. */
 static void check_progress(struct worker *worker)
 {
     uint64_t heartbeat = worker->page->heartbeat, taken = worker->page->taken;
@@ -308,6 +305,7 @@ static uint64_t workers_wanted(const struct workers *pool)
     return pool->good.size > 0 ? pool->settings->api_workers : 0;
 }
 
+/* Stops the retired workers that have no more jobs, starts the missing ones, and hands out what has waited for them. */
 static void maintain(void *context)
 {
     struct workers *pool = context;
@@ -365,7 +363,7 @@ void workers_load(struct workers *pool, struct slice names)
     }
 }
 
-/* The oldest worker hears all events. */
+/* The oldest worker gets all events. */
 static bool takes_events(void *context)
 {
     const struct workers *pool = context;
@@ -419,7 +417,7 @@ void workers_free(struct workers *pool)
     buffer_deinit(&pool->newest);
     buffer_deinit(&pool->good);
     buffer_deinit(&pool->scratch);
-    uv_close((uv_handle_t *)&pool->tick, net_free_data); /* libuv finishes its handles in reverse order */
+    uv_close((uv_handle_t *)&pool->tick, net_free_data); /* its callback runs after that of `pause` */
     uv_close((uv_handle_t *)&pool->pause, NULL);
 }
 

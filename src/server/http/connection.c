@@ -245,12 +245,11 @@ void web_send(struct web_connection *connection, const struct http_response *res
     answered(connection);
 }
 
-/* `error` is a map, as in a reply. */
-static void send_error(struct web_connection *connection, int status, const char *allowed, struct slice error)
+void web_send_error(struct web_connection *connection, int status, const char *allowed, const struct reply *error)
 {
     struct buffer body = {0};
     struct mp_map map = mp_map_begin(&body);
-    mp_write_raw(mp_put(&map, "error"), error);
+    mp_write_raw(mp_put(&map, "error"), error->body);
     const struct http_header header = {slice_text("allow"), slice_text(allowed != NULL ? allowed : "")};
     const struct http_response response = {status, &header, allowed != NULL, HTTP_BODY_VALUE, buffer_slice(&body),
                                            NULL};
@@ -263,10 +262,10 @@ void web_reply(struct web_connection *connection, const struct reply *reply)
     if (reply->code == ERROR_OK)
         web_send(connection, &(struct http_response){.status = 200, .kind = HTTP_BODY_VALUE, .body = reply->body});
     else
-        send_error(connection, reply_http_status(reply), NULL, reply->body);
+        web_send_error(connection, reply_http_status(reply), NULL, reply);
 }
 
-/* Is the value a `command_failed`, alone or as {"error": ...}? */
+/* Is the value a `command_failed`, alone or as {"error": ...}? Sets *failure to the error itself. */
 static bool is_failure(struct slice value, struct slice *failure)
 {
     struct slice code;
@@ -282,8 +281,8 @@ static void send_failure_to_log(struct web_connection *connection, int status, s
     log_write(LOG_LEVEL_ERROR, "app", "a command or query for %s failed: %.*s | %.*s",
               net_stream_name(connection->base.stream), (int)message.size, (const char *)message.data,
               (int)traceback.size, (const char *)traceback.data);
-    web_fail_with(connection, status, NULL, ERROR_COMMAND_FAILED,
-                  "a command or query of the app failed, and changed nothing: the node's log says where and why");
+    const char *text = "a command or query of the app failed, and changed nothing: the node's log says where and why";
+    web_send_error(connection, status, NULL, server_error(connection->base.server, ERROR_COMMAND_FAILED, text));
 }
 
 void web_send_routed(struct web_connection *connection, const struct http_response *response)
@@ -315,13 +314,7 @@ void web_relay(struct web_connection *connection, const struct request *request)
 
 void web_fail(struct web_connection *connection, enum error_code code, const char *message)
 {
-    web_fail_with(connection, error_http_status(code), NULL, code, message);
-}
-
-void web_fail_with(struct web_connection *connection, int status, const char *allowed, enum error_code code,
-                   const char *message)
-{
-    send_error(connection, status, allowed, server_error(connection->base.server, code, message)->body);
+    web_reply(connection, server_error(connection->base.server, code, message));
 }
 
 uint64_t web_hold(struct web_connection *connection, struct pending pending)

@@ -38,8 +38,7 @@ void web_close(void *connection); /* closes at once: the rest of the answer is n
 enum error_code web_identify(struct web_connection *connection, const struct http_request *http, struct error *error);
 void web_send(struct web_connection *connection, const struct http_response *response);
 /* Answers with an error and this status. `allowed` is the value of an Allow header, or null. */
-void web_fail_with(struct web_connection *connection, int status, const char *allowed, enum error_code code,
-                   const char *message);
+void web_send_error(struct web_connection *connection, int status, const char *allowed, const struct reply *error);
 
 /* Begins an answer whose body comes from connection->source. `headers` are whole lines. `size` is that of the body, or
  * WEB_ENDLESS if the body ends with the connection. */

@@ -210,7 +210,7 @@ static void refuse_verb(struct web_connection *connection, const struct operatio
         snprintf(verbs + size, sizeof verbs - size, "%s%s", size > 0 ? ", " : "", operation->verbs);
     }
     snprintf(message, sizeof message, "this path allows only %s", verbs);
-    web_fail_with(connection, 405, verbs, ERROR_BAD_REQUEST, message);
+    web_send_error(connection, 405, verbs, server_error(connection->base.server, ERROR_BAD_REQUEST, message));
 }
 
 /* `operation` and `rest` are what operation_of_path has returned. */
@@ -234,7 +234,8 @@ static void route(struct web_connection *connection, const struct http_request *
     } else if (!server->app.loaded) {
         web_fail(connection, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
     } else if (path_known) {
-        web_fail_with(connection, 405, NULL, ERROR_BAD_REQUEST, "this path does not allow this method");
+        web_send_error(connection, 405, NULL,
+                       server_error(server, ERROR_BAD_REQUEST, "this path does not allow this method"));
     } else {
         web_fail(connection, ERROR_NOT_FOUND, "no such path");
     }
@@ -303,7 +304,7 @@ void web_dispatch(struct web_connection *connection, const struct http_request *
     else if (admit(connection, &http, operation, &error) == ERROR_OK)
         route(connection, &http, operation, rest);
     else if (error.code == ERROR_OVERLOADED && !live_is_stream(&http)) /* the limit on clients, not on requests */
-        web_fail_with(connection, 503, NULL, error.code, error.text);
+        web_send_error(connection, 503, NULL, server_error(server, error.code, error.text));
     else
         web_refuse(connection, &http, error.code, error.text);
 }

@@ -7,9 +7,9 @@
  */
 #include "server/redis/redis.h"
 
-#include "base/types/batch.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "base/types/batch.h"
 
 #include <assert.h>
 
@@ -35,7 +35,7 @@ static void append_changed(struct buffer *steps, enum step_kind kind, struct sli
     buffer_append(steps, reader.at, (size_t)(reader.end - reader.at));
 }
 
-/* Gives the only step that is left, a command that blocks, other arguments. */
+/* Replaces the arguments of the only step that is left, which is a command that blocks. */
 static void set_arguments(struct redis_client *client, struct slice arguments)
 {
     struct buffer steps = {0};
@@ -99,6 +99,7 @@ static void finish_step(struct redis_client *client)
 
 /* ---- waiting for a live query ---- */
 
+/* Returns when the result's `timeout` ends: never if it is missing or 0, and now if it is negative. */
 static uint64_t timeout_ends_ms(struct slice result, uint64_t now_ms)
 {
     struct slice timeout;
@@ -160,7 +161,7 @@ static void blocked_query_answered(struct redis_client *client, struct reply rep
         struct mp_reader replies = batch_replies(result);
         ready = batch_next_reply(&replies, &reply) && *reply.body.data != 0xc0 && *reply.body.data != 0xc2;
     }
-    /* A prompt refusal would be repeated without a pause. */
+    /* The wait outlasts an election, but not a prompt refusal, which would be repeated without a pause. */
     bool leaderless = (reply.code == ERROR_UNAVAILABLE || reply.code == ERROR_TIMEOUT) && now_ms > wait->asked_ms;
     auth_recheck(client->redis->server, &client->base.principal);
     if (connection_is_anonymous(&client->base)) /* its token has become invalid meanwhile */

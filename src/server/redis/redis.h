@@ -15,7 +15,7 @@
 #define REDIS_VERSION   "7.0.15" /* the Redis whose replies are imitated: clients choose their commands by it */
 
 #define REDIS_ANONYMOUS_BYTES_MAX 16384 /* of a command, of input and of unsent replies, until a client has a token */
-#define REDIS_CHANNELS_NAME       "SUBSCRIBE" /* in api.access: stands for all commands that show messages or channels */
+#define REDIS_CHANNELS_NAME       "SUBSCRIBE" /* in api.access, stands for all commands about channels */
 
 #define SHOWN_MAX   128 /* bytes of a word in an error; SHOWN gives the arguments for "%.*s" */
 #define SHOWN(word) (int)((word).size < SHOWN_MAX ? (word).size : SHOWN_MAX), (const char *)(word).data
@@ -50,6 +50,9 @@ struct redis_wait {
     char tag[LIVE_TAG_MAX];
 };
 
+/* The outcome of redis_await, for the command that is served again. */
+enum redis_awaited { AWAIT_NONE, AWAIT_DONE, AWAIT_FAILED, AWAIT_NO_APP };
+
 /* Values that a transaction collects, as msgpack. */
 struct redis_list {
     struct buffer bytes;
@@ -69,14 +72,14 @@ struct redis_client {
     struct resp_parser parser;
     enum redis_stage stage;
     struct buffer steps;
-    size_t steps_done;                                                   /* bytes of the steps that are answered */
-    bool writes;                                                         /* one of the steps is a command */
-    bool sealed;                                                         /* no step may follow the last one */
-    struct redis_client *next;                                           /* in its lane or batch */
-    uint32_t taken;                                                      /* calls in that batch */
-    struct redis_wait *wait;                                             /* null: it does not wait for a live query */
-    enum { AWAIT_NONE, AWAIT_DONE, AWAIT_FAILED, AWAIT_NO_APP } awaited; /* the outcome of redis_await */
-    bool quits;                                                          /* the connection ends after the last step */
+    size_t steps_done;         /* bytes of the steps that are answered */
+    bool writes;               /* one of the steps is a command */
+    bool sealed;               /* no step may follow the last one */
+    struct redis_client *next; /* in its lane or batch */
+    uint32_t taken;            /* its calls in that batch */
+    struct redis_wait *wait;   /* null: it does not wait for a live query */
+    enum redis_awaited awaited;
+    bool quits;    /* the connection ends after the last step */
     bool detached; /* it never had a connection, and only sends the call for an abandoned wait */
     bool dropped;  /* it has missed a message: it is closed at the end of the turn */
 
@@ -90,7 +93,7 @@ struct redis_client {
     struct redis_list watched;
     size_t subscriptions, subscribed_bytes;
     uint64_t announced; /* the frame with its last change of a subscription, until the other nodes have it; or 0 */
-    struct buffer held; /* its output until then */
+    struct buffer held; /* the output that waits for them */
     struct redis_client *next_held;
 };
 
