@@ -141,7 +141,7 @@ $(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,memory_limit.o disk/
 
 # The fuzz targets, around a whole node (spec/fuzz/README.md).
 FUZZ_WRAPS := uv_run uv_tcp_connect uv_getaddrinfo hash_header raft_chunk_checksum
-$(BUILD)/spec/fuzz: spec/fuzz/fuzz.c $(filter-out %/main.o,$(PROGRAM_OBJ)) $(BUILD)/embedded.o
+$(BUILD)/spec/fuzz: spec/fuzz/fuzz.c $(filter-out $(BUILD)/main.o,$(PROGRAM_OBJ)) $(BUILD)/embedded.o
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) $(LDFLAGS) $(FUZZ_WRAPS:%=-Wl,--wrap=%) -o $@ $^ $(FUZZER) $(LUA_LIBS) $(LIBS) $(CURL_LIBS) -ldl
 
