@@ -119,16 +119,11 @@ enum error_code bundle_read(const char *path, struct buffer *out, struct error *
     }
     struct files files = {0};
     enum error_code code = read_path(path, S_ISDIR(info.st_mode) ? "" : MAIN_FILE, 0, &files, error);
-    if (!code) {
-        struct buffer bundle = {0};
-        struct slice main_file;
-        bundle_make(files.list, files.count, &bundle);
-        if (bundle_file(buffer_slice(&bundle), MAIN_FILE, &main_file))
-            buffer_append_slice(out, buffer_slice(&bundle));
-        else
-            code = error_set(error, ERROR_SCRIPT, "%s has no " MAIN_FILE ": an app is a folder with one", path);
-        buffer_deinit(&bundle);
-    }
+    bool has_main = false;
+    for (size_t i = 0; i < files.count; i++) has_main |= strcmp(files.list[i].path, MAIN_FILE) == 0;
+    if (!code && !has_main)
+        code = error_set(error, ERROR_SCRIPT, "%s has no " MAIN_FILE ": an app is a folder with one", path);
+    if (!code) bundle_make(files.list, files.count, out);
     files_deinit(&files);
     return code;
 }

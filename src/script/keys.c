@@ -15,7 +15,6 @@
 #include "script/sandbox/math.h"
 #include "script/values.h"
 
-#include <lauxlib.h>
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -94,7 +93,7 @@ static void add_string(lua_State *L, struct slice text, luaL_Buffer *out)
     luaL_addchar(out, '!');
 }
 
-/* Of the values from `first` to the top. */
+/* Pushes the key whose parts are the values from `first` to the top. */
 static void push_key(lua_State *L, int first)
 {
     int last = lua_gettop(L);

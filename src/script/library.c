@@ -124,19 +124,19 @@ static bool next_file(const char **at, const char **path, struct slice *text)
     uint32_t size;
     if (*at == NULL || **at == '\0') return false;
     *path = *at;
-    const char *behind = *at + strlen(*at) + 1;
-    memcpy(&size, behind, sizeof size);
-    *text = slice_of(behind + sizeof size, size);
-    *at = behind + sizeof size + size;
+    const char *after = *at + strlen(*at) + 1;
+    memcpy(&size, after, sizeof size);
+    *text = slice_of(after + sizeof size, size);
+    *at = after + sizeof size + size;
     return true;
 }
 
-bool library_read_path(const char *path, size_t most, struct buffer *out)
+bool library_read_path(const char *path, size_t bytes_max, struct buffer *out)
 {
     size_t before = out->size, got = 1;
     FILE *file = fopen(path, "rb");
     if (file == NULL) return false;
-    while (got > 0 && out->size - before <= most) {
+    while (got > 0 && out->size - before <= bytes_max) {
         buffer_reserve(out, 65536);
         got = fread(out->data + out->size, 1, 65536, file);
         out->size += got;
@@ -197,16 +197,22 @@ void library_load(lua_State *L, const char *path, struct slice text)
     if (status != LUA_OK) lua_error(L);
 }
 
-bool library_push(lua_State *L, const char *file)
+/* Pushes the text of a file of the library. Returns false, and pushes nothing, if the file does not exist. */
+static bool push_text(lua_State *L, const char *file)
 {
     struct buffer text = {0};
-    const char *chunk = lua_pushfstring(L, "@%s", file);
     bool found = library_read(file, &text);
-    int status = found ? luaL_loadbufferx(L, (const char *)text.data, text.size, chunk, "t") : LUA_OK;
+    if (found) value_push_text(L, buffer_slice(&text));
     buffer_deinit(&text);
-    if (status != LUA_OK) lua_error(L);
-    lua_remove(L, found ? -2 : -1);
     return found;
+}
+
+bool library_push(lua_State *L, const char *file)
+{
+    if (!push_text(L, file)) return false;
+    library_load(L, file, value_text(L, -1));
+    lua_remove(L, -2);
+    return true;
 }
 
 const char *library_error_text(lua_State *L, lua_State *from, lua_CFunction to_text)
@@ -234,11 +240,7 @@ void library_open_pure(lua_State *L, bool global)
 
 static int read_text(lua_State *L)
 {
-    struct buffer text = {0};
-    if (!library_read(luaL_checkstring(L, 1), &text)) return 0;
-    value_push_text(L, buffer_slice(&text));
-    buffer_deinit(&text);
-    return 1;
+    return push_text(L, luaL_checkstring(L, 1));
 }
 
 static int open_module(lua_State *L)
@@ -259,17 +261,6 @@ const char *library_lua_release(void)
 
 /* ---- for other programs ---- */
 
-/* Pushes the path of the module's file, or nil and returns null. */
-static const char *search(lua_State *L, const char *module, bool compiled)
-{
-    lua_getglobal(L, "package");
-    lua_getfield(L, -1, "searchpath");
-    lua_pushstring(L, module);
-    lua_getfield(L, -3, compiled ? "cpath" : "path");
-    lua_call(L, 2, 1);
-    return lua_tostring(L, -1);
-}
-
 enum error_code library_folder(const char *module, bool compiled, struct buffer *out, struct error *error)
 {
     char folder[PATH_MAX];
@@ -277,7 +268,12 @@ enum error_code library_folder(const char *module, bool compiled, struct buffer 
     if (!L) return error_set(error, ERROR_INTERNAL, "no memory for a Lua state");
     luaL_openlibs(L);
     add_paths(L);
-    const char *found = search(L, module, compiled);
+    lua_getglobal(L, "package");
+    lua_getfield(L, -1, "searchpath");
+    lua_pushstring(L, module);
+    lua_getfield(L, -3, compiled ? "cpath" : "path");
+    lua_call(L, 2, 1);
+    const char *found = lua_tostring(L, -1);
     enum error_code code = ERROR_OK;
     if (found == NULL) {
         code = error_set(error, ERROR_NOT_FOUND,

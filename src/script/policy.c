@@ -27,9 +27,9 @@ struct policy_vm {
     void *log_context;
 };
 
-static inline struct policy_vm *policy_vm_of(lua_State *L)
+static struct policy_vm *policy_vm_of(lua_State *L)
 {
-    return *(struct policy_vm **)lua_getextraspace(L);
+    return (struct policy_vm *)budget_of(L);
 }
 
 /* ---- the language ---- */
@@ -50,7 +50,7 @@ static int base_require(lua_State *L)
 }
 
 /* place(f): "policy.lua:12", where the function is defined; nil for a function in C */
-static int place(lua_State *L)
+static int definition_of(lua_State *L)
 {
     lua_Debug where;
     lua_settop(L, 1);
@@ -79,7 +79,7 @@ static int open_vm(lua_State *L)
     lua_pushvalue(L, -1);
     lua_setfield(L, -2, "_G");
     lua_rawseti(L, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS);
-    lua_pushcfunction(L, place);
+    lua_pushcfunction(L, definition_of);
     run_library(L, "moonclave/policy/run.lua", 1, 2);
     vm->decide = luaL_ref(L, LUA_REGISTRYINDEX);
     vm->load = luaL_ref(L, LUA_REGISTRYINDEX);

@@ -8,10 +8,9 @@
 #include "script/sandbox/budget.h"
 #include "script/sandbox/write_guards/write_guards.h"
 #include "script/tree.h"
-#include "state/state.h"
+#include "script/values.h"
 #include "state/readers.h"
 
-#include <lauxlib.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -55,11 +54,6 @@ static void note_read(const struct state_table *table, const struct state_range 
     if (state_reading && table) state_read_range(table, range);
 }
 
-static int compare(const void *a, const void *b)
-{
-    return state_key_compare(*(const struct state_key *)a, *(const struct state_key *)b);
-}
-
 /* May push values, which must stay while the keys are used. */
 static struct keys keys_of(lua_State *L, const char *name)
 {
@@ -80,7 +74,7 @@ static struct keys keys_of(lua_State *L, const char *name)
             luaL_error(L, "%s: the table has a key that is not a string or an integer: use pairs", name);
     }
     ranges_charge(L, bytes / BYTES_PER_STEP);
-    qsort(keys.sorted, (size_t)keys.count, sizeof *keys.sorted, compare);
+    qsort(keys.sorted, (size_t)keys.count, sizeof *keys.sorted, tree_compare_keys);
     return keys;
 }
 
@@ -131,8 +125,9 @@ static struct span span_of(lua_State *L, const struct keys *keys, const char *na
 /* Upvalues: the table, its selected keys, the place of the last one. Skips keys that have been deleted since. */
 static int range_step(lua_State *L)
 {
-    for (lua_Integer place = frozen_position(L) + 1; lua_rawgeti(L, lua_upvalueindex(2), place) != LUA_TNIL; place++) {
-        lua_pushinteger(L, place);
+    for (lua_Integer position = frozen_position(L) + 1; lua_rawgeti(L, lua_upvalueindex(2), position) != LUA_TNIL;
+         position++) {
+        lua_pushinteger(L, position);
         lua_replace(L, lua_upvalueindex(3));
         lua_pushvalue(L, -1);
         if (lua_gettable(L, lua_upvalueindex(1)) != LUA_TNIL) return 2; /* The table may have become a handle. */
@@ -163,7 +158,7 @@ static int count(lua_State *L)
     if (lua_isnoneornil(L, 2)) {
         const struct state_table *table = check_table(L);
         note_read(table, NULL);
-        lua_pushinteger(L, table ? (lua_Integer)state_count(table) : tree_count(L));
+        lua_pushinteger(L, table ? (lua_Integer)state_count(table) : value_count_keys(L, 1));
         if (!table) ranges_charge(L, (uint64_t)lua_tointeger(L, -1));
         return 1;
     }

@@ -10,18 +10,15 @@
 
 bool tree_to_key(lua_State *L, int at, struct state_key *key)
 {
-    lua_Integer integer;
-    if (lua_type(L, at) == LUA_TSTRING) {
-        *key = state_key_string(value_text(L, at));
-        return true;
-    }
-    if (lua_type(L, at) != LUA_TNUMBER) return false;
-    if (lua_isinteger(L, at))
-        integer = lua_tointeger(L, at);
-    else if (!lua_numbertointeger(lua_tonumber(L, at), &integer) || (lua_Number)integer != lua_tonumber(L, at))
-        return false;
-    *key = state_key_integer(integer);
-    return true;
+    int type = lua_type(L, at), is_key = type == LUA_TSTRING;
+    if (type == LUA_TSTRING) *key = state_key_string(value_text(L, at));
+    if (type == LUA_TNUMBER) *key = state_key_integer(lua_tointegerx(L, at, &is_key));
+    return is_key;
+}
+
+int tree_compare_keys(const void *a, const void *b)
+{
+    return state_key_compare(*(const struct state_key *)a, *(const struct state_key *)b);
 }
 
 struct state_value tree_value(lua_State *L, int at)
@@ -75,16 +72,7 @@ bool tree_next(const struct state_table *table, struct state_range range, const 
     return found && last != NULL && state_key_compare(*key, *last) == 0 ? state_scan_next(&cursor, key, value) : found;
 }
 
-/* ---- counts and ranges ---- */
-
-lua_Integer tree_count(lua_State *L)
-{
-    lua_Integer count = 0;
-    luaL_checktype(L, 1, LUA_TTABLE);
-    lua_settop(L, 1);
-    for (lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1)) count++;
-    return count;
-}
+/* ---- ranges ---- */
 
 /* Refuses unknown options, which would have no effect. Reports the first by name: Lua's tables have no order that is
  * the same on every node. */

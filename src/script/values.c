@@ -17,20 +17,26 @@
 /* The place in a value, for error texts: a list on the C stack, from the innermost step outwards. */
 struct step {
     const struct step *up;
-    const struct state_key *key; /* null: element `position` of an array */
-    lua_Integer position;
+    struct state_key key;
 };
 
 struct encoder {
     lua_State *L;
     struct buffer *out;
     const struct value_rules *rules;
-    size_t least; /* the size of `out` before */
+    size_t size_before; /* the size of `out` before */
 };
 
 /* The address of each name is the registry's key for the metatable of that mark. */
-static const char *const mark_names[] = {
+static const char *const tag_names[] = {
     [VALUE_OBJECT] = "object", [VALUE_ARRAY] = "array", [VALUE_UNDECIDED] = "undecided", [VALUE_METATABLE] = "meta"};
+
+lua_Integer value_count_keys(lua_State *L, int index)
+{
+    lua_Integer count = 0;
+    for (lua_pushnil(L); lua_next(L, index); lua_pop(L, 1)) count++;
+    return count;
+}
 
 const char *value_join(lua_State *L, lua_CFunction to_text)
 {
@@ -167,36 +173,28 @@ bool value_is_storable(lua_State *L, int index)
     static const char *const events[] = {"__newindex", "__eq", "__tostring"};
     if (!lua_getmetatable(L, index)) return true;
     lua_pop(L, 1);
-    enum value_tag mark = value_tag_of(L, index);
-    if (mark == VALUE_UNTAGGED || mark == VALUE_METATABLE) return false;
+    enum value_tag tag = value_tag_of(L, index);
+    if (tag == VALUE_UNTAGGED || tag == VALUE_METATABLE) return false;
     return value_is_plain(L, index) && !has_any_event(L, index, events);
 }
 
-static void push_mark(lua_State *L, enum value_tag mark)
+static void push_tag(lua_State *L, enum value_tag tag)
 {
-    if (lua_rawgetp(L, LUA_REGISTRYINDEX, &mark_names[mark]) == LUA_TTABLE) return;
+    if (lua_rawgetp(L, LUA_REGISTRYINDEX, &tag_names[tag]) == LUA_TTABLE) return;
     lua_pop(L, 1);
     lua_createtable(L, 0, 2);
-    lua_pushstring(L, mark_names[mark]);
+    lua_pushstring(L, tag_names[tag]);
     lua_setfield(L, -2, "__jsontype");
     lua_pushboolean(L, true);
-    lua_rawsetp(L, -2, mark_names);
+    lua_rawsetp(L, -2, tag_names);
     lua_pushvalue(L, -1);
-    lua_rawsetp(L, LUA_REGISTRYINDEX, &mark_names[mark]);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, &tag_names[tag]);
 }
 
-void value_open_tags(lua_State *L)
-{
-    for (enum value_tag mark = VALUE_OBJECT; mark <= VALUE_METATABLE; mark++) {
-        push_mark(L, mark);
-        lua_pop(L, 1);
-    }
-}
-
-void value_set_tag(lua_State *L, int index, enum value_tag mark)
+void value_set_tag(lua_State *L, int index, enum value_tag tag)
 {
     index = lua_absindex(L, index);
-    push_mark(L, mark);
+    push_tag(L, tag);
     lua_setmetatable(L, index);
 }
 
@@ -204,21 +202,21 @@ enum value_tag value_tag_of(lua_State *L, int index)
 {
     if (!lua_istable(L, index) || luaL_getmetafield(L, index, "__jsontype") == LUA_TNIL) return VALUE_UNTAGGED;
     const char *name = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : "";
-    enum value_tag mark = VALUE_METATABLE;
-    while (mark > VALUE_UNTAGGED && strcmp(name, mark_names[mark]) != 0) mark--;
+    enum value_tag tag = VALUE_METATABLE;
+    while (tag > VALUE_UNTAGGED && strcmp(name, tag_names[tag]) != 0) tag--;
     lua_pop(L, 1);
-    return mark;
+    return tag;
 }
 
 bool value_has_own_tag(lua_State *L, int index)
 {
     if (!lua_getmetatable(L, index)) return false;
-    bool own = lua_rawgetp(L, -1, mark_names) != LUA_TNIL;
+    bool own = lua_rawgetp(L, -1, tag_names) != LUA_TNIL;
     lua_pop(L, 2);
     return own;
 }
 
-int value_tag_argument(lua_State *L, enum value_tag mark)
+int value_tag_argument(lua_State *L, enum value_tag tag)
 {
     lua_settop(L, 1);
     if (lua_isnil(L, 1)) {
@@ -227,7 +225,7 @@ int value_tag_argument(lua_State *L, enum value_tag mark)
     }
     luaL_checktype(L, 1, LUA_TTABLE);
     if (lua_getmetatable(L, 1) && !value_has_own_tag(L, 1)) return luaL_error(L, "the table has a metatable already");
-    value_set_tag(L, 1, mark);
+    value_set_tag(L, 1, tag);
     lua_settop(L, 1);
     return 1;
 }
@@ -259,8 +257,7 @@ static int table_hint(uint32_t count)
     return count < TABLE_HINT_MAX ? (int)count : TABLE_HINT_MAX;
 }
 
-static inline bool push_item(lua_State *L, struct mp_reader *reader, const struct mp_item *item, int depth,
-                             int nulls_from);
+static bool push_item(lua_State *L, struct mp_reader *reader, const struct mp_item *item, int depth, int nulls_from);
 
 static bool push_array(lua_State *L, struct mp_reader *reader, uint32_t count, int depth, int nulls_from)
 {
@@ -304,8 +301,7 @@ static bool may_nest(lua_State *L, int depth)
     return depth < VALUE_DEPTH_MAX && lua_checkstack(L, 6);
 }
 
-static inline bool push_item(lua_State *L, struct mp_reader *reader, const struct mp_item *item, int depth,
-                             int nulls_from)
+static bool push_item(lua_State *L, struct mp_reader *reader, const struct mp_item *item, int depth, int nulls_from)
 {
     switch (item->type) {
     case MP_NIL: lua_pushnil(L); return true;
@@ -349,8 +345,7 @@ bool value_push_arguments(lua_State *L, struct mp_reader *reader)
 
 void value_encode(lua_State *L, int index, struct buffer *out)
 {
-    static const struct value_rules no_rules = {.foreign = NULL};
-    value_encode_with(L, index, out, &no_rules);
+    value_encode_with(L, index, out, &(struct value_rules){0});
 }
 
 static void encode(struct encoder *encoder, int index, int depth, const struct step *where);
@@ -361,8 +356,7 @@ static void encode_array(struct encoder *encoder, int index, lua_Integer count, 
     mp_write_array(encoder->out, (uint32_t)count);
     for (lua_Integer i = 1; i <= count; i++) {
         lua_rawgeti(L, index, i);
-        struct step step = {.up = where, .position = i};
-        encode(encoder, lua_gettop(L), depth + 1, &step);
+        encode(encoder, lua_gettop(L), depth + 1, &(struct step){where, state_key_integer(i)});
         lua_pop(L, 1);
     }
 }
@@ -386,7 +380,7 @@ static void add_path(luaL_Buffer *text, const struct step *where)
 {
     if (!where) return;
     add_path(text, where->up);
-    value_push_step(text->L, where->key ? *where->key : state_key_integer(where->position));
+    value_push_step(text->L, where->key);
     luaL_addvalue(text);
 }
 
@@ -406,35 +400,17 @@ static _Noreturn void refuse(struct encoder *encoder, const struct step *where, 
     abort(); /* lua_error does not return, but its prototype does not say so */
 }
 
-static void gather_keys(struct encoder *encoder, int index, struct state_key *keys, size_t count,
-                        const struct step *where)
-{
-    lua_State *L = encoder->L;
-    size_t found = 0;
-    lua_pushnil(L);
-    while (found < count && lua_next(L, index)) {
-        lua_pop(L, 1);
-        if (!tree_to_key(L, -1, &keys[found++]))
-            refuse(encoder, where, "a key is a string or an integer, nothing else", NULL);
-    }
-    lua_pop(L, 1); /* the last key: the loop ends by the count, not by lua_next */
-}
-
-static int compare_keys(const void *a, const void *b)
-{
-    return state_key_compare(*(const struct state_key *)a, *(const struct state_key *)b);
-}
-
 /* Refuses 1 beside "1". The keys are in order: integers first. */
-static void refuse_twins(struct encoder *encoder, const struct state_key *keys, size_t count, const struct step *where)
+static void refuse_duplicates(struct encoder *encoder, const struct state_key *keys, size_t count,
+                              const struct step *where)
 {
     size_t integers = 0;
     while (integers < count && !keys[integers].is_string) integers++;
     for (size_t i = integers; integers > 0 && i < count; i++) {
-        struct state_key twin = {.is_string = false};
-        if (!slice_integer(keys[i].string, &twin.integer)) continue;
-        if (!bsearch(&twin, keys, integers, sizeof *keys, compare_keys)) continue;
-        refuse(encoder, where, VALUE_TWIN, (const char *)keys[i].string.data);
+        struct state_key integer_key = {.is_string = false};
+        if (!slice_integer(keys[i].string, &integer_key.integer)) continue;
+        if (!bsearch(&integer_key, keys, integers, sizeof *keys, tree_compare_keys)) continue;
+        refuse(encoder, where, VALUE_DUPLICATE, (const char *)keys[i].string.data);
     }
 }
 
@@ -444,17 +420,19 @@ static void encode_map(struct encoder *encoder, int index, size_t count, int dep
     struct state_key few[FEW_KEYS], *keys = few;
     int top = lua_gettop(L);
     if (count > FEW_KEYS) keys = lua_newuserdatauv(L, count * sizeof *keys, 0);
-    gather_keys(encoder, index, keys, count, where);
-    if (count > 1) qsort(keys, count, sizeof *keys, compare_keys);
-    refuse_twins(encoder, keys, count, where);
+    lua_pushnil(L);
+    for (size_t i = 0; i < count && lua_next(L, index); i++, lua_pop(L, 1)) {
+        if (!tree_to_key(L, -2, &keys[i]))
+            refuse(encoder, where, "a key is a string or an integer, nothing else", NULL);
+    }
+    qsort(keys, count, sizeof *keys, tree_compare_keys);
+    refuse_duplicates(encoder, keys, count, where);
     mp_write_map(encoder->out, (uint32_t)count);
     for (size_t i = 0; i < count; i++) {
-        const struct state_key *key = &keys[i];
-        tree_write_key(*key, encoder->out);
-        tree_push_key(L, *key);
+        tree_write_key(keys[i], encoder->out);
+        tree_push_key(L, keys[i]);
         lua_rawget(L, index);
-        struct step step = {.up = where, .key = key};
-        encode(encoder, lua_gettop(L), depth + 1, &step);
+        encode(encoder, lua_gettop(L), depth + 1, &(struct step){where, keys[i]});
         lua_pop(L, 1);
     }
     lua_settop(L, top);
@@ -465,7 +443,7 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
 {
     lua_State *L = encoder->L;
     if (depth >= VALUE_DEPTH_MAX) refuse(encoder, where, "nested too deep, or within itself", NULL);
-    luaL_checkstack(L, 8, "in a nested value");
+    luaL_checkstack(L, 12, "in a nested value");
     const struct value_rules *rules = encoder->rules;
     if (rules->accepts && !rules->accepts(L, index)) {
         if (rules->foreign && rules->foreign(L, index, encoder->out, depth)) return;
@@ -474,18 +452,14 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
     }
     lua_Integer count = 0, last = 0;
     bool array = true;
-    lua_pushnil(L);
-    while (lua_next(L, index)) {
-        lua_pop(L, 1);
-        count++;
-        if (!array) continue;
-        lua_Integer key = lua_isinteger(L, -1) ? lua_tointeger(L, -1) : 0;
+    for (lua_pushnil(L); lua_next(L, index); lua_pop(L, 1), count++) {
+        lua_Integer key = array && lua_isinteger(L, -2) ? lua_tointeger(L, -2) : 0;
         if (key < 1) array = false;
         if (key > last) last = key;
     }
     if (count > UINT32_MAX) refuse(encoder, where, "a table of over 2^32 keys is too large", NULL);
-    enum value_tag mark = value_tag_of(L, index);
-    if (array && last == count && mark != VALUE_OBJECT && !(mark == VALUE_UNDECIDED && count == 0))
+    enum value_tag tag = value_tag_of(L, index);
+    if (array && last == count && tag != VALUE_OBJECT && !(tag == VALUE_UNDECIDED && count == 0))
         encode_array(encoder, index, count, depth, where);
     else
         encode_map(encoder, index, (size_t)count, depth, where);
@@ -498,9 +472,9 @@ static void encode(struct encoder *encoder, int index, int depth, const struct s
     int type = lua_type(L, index);
     struct slice text = type == LUA_TSTRING ? value_text(L, index) : (struct slice){0};
     if (rules->bytes_max > 0 && encoder->out->size + text.size > rules->bytes_max) {
-        char most[32];
-        snprintf(most, sizeof most, "%zu", rules->bytes_max - encoder->least);
-        refuse(encoder, where, "the value is too large: block_bytes_max is %s", most);
+        char limit[32];
+        snprintf(limit, sizeof limit, "%zu", rules->bytes_max - encoder->size_before);
+        refuse(encoder, where, "the value is too large: block_bytes_max is %s", limit);
     }
     if (type == LUA_TSTRING) {
         if (text.size > UINT32_MAX) refuse(encoder, where, "a string of over 4 GiB is too large", NULL);
@@ -523,6 +497,6 @@ static void encode(struct encoder *encoder, int index, int depth, const struct s
 
 void value_encode_with(lua_State *L, int index, struct buffer *out, const struct value_rules *rules)
 {
-    struct encoder encoder = {.L = L, .out = out, .rules = rules, .least = out->size};
+    struct encoder encoder = {.L = L, .out = out, .rules = rules, .size_before = out->size};
     encode(&encoder, lua_absindex(L, index), rules->depth, NULL);
 }

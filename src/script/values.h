@@ -28,6 +28,9 @@ static inline const char *value_push_text(lua_State *L, struct slice text)
     return lua_pushlstring(L, (const char *)text.data, text.size);
 }
 
+/* Returns the number of keys of the table at `index`, which must be absolute. */
+lua_Integer value_count_keys(lua_State *L, int index);
+
 /* Pushes the reader's next value. false: malformed, nested deeper than VALUE_DEPTH_MAX, or a key is neither a string
  * nor an integer; then nothing is pushed. Empty arrays and maps without a string key are marked. Integers above
  * 2^63-1 become floats. The functions differ in what becomes of null in a map: */
@@ -61,7 +64,6 @@ bool value_is_storable(lua_State *L, int index);
  * and arrays. VALUE_UNDECIDED is for the copy of an undecided table of the state, which is an object while it is empty.
  * VALUE_METATABLE is for tables that serve as metatables, which cannot be stored. */
 enum value_tag { VALUE_UNTAGGED, VALUE_OBJECT, VALUE_ARRAY, VALUE_UNDECIDED, VALUE_METATABLE };
-void value_open_tags(lua_State *L); /* Creates the metatables now, which otherwise happens at their first use. */
 enum value_tag value_tag_of(lua_State *L, int index);
 bool value_has_own_tag(lua_State *L, int index);                  /* Was its metatable set by value_set_tag? */
 void value_set_tag(lua_State *L, int index, enum value_tag mark); /* Replaces the metatable of a table. */
@@ -85,6 +87,6 @@ bool value_is_null(lua_State *L, int index);
 void value_name_null(lua_State *L);
 
 /* For a table with the keys 1 and "1"; %s: the key. */
-#define VALUE_TWIN "the key %s is there as an integer and as a string: in JSON both would have the same name"
+#define VALUE_DUPLICATE "the key %s is there as an integer and as a string: in JSON both would have the same name"
 
 #endif

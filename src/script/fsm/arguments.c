@@ -21,92 +21,68 @@
 
 #define TEXT_SHOWN 40 /* bytes of a wrong value in an error */
 
-/* Replaces the value on top by the one that it stands for. false: it does not have this type. */
-typedef bool fit_value(lua_State *L);
+/* ---- types: each conversion pushes what the value on top stands for, or returns false. `text` is that value if it is
+ * a string, and empty otherwise. ---- */
 
-/* ---- types ---- */
-
-static bool text_on_top(lua_State *L, struct slice *text)
+static bool to_boolean(lua_State *L, struct slice text)
 {
-    if (lua_type(L, -1) != LUA_TSTRING) return false;
-    *text = value_text(L, -1);
-    return true;
-}
-
-static bool fit_boolean(lua_State *L)
-{
-    struct slice text;
-    if (lua_isboolean(L, -1)) return true;
-    if (!text_on_top(L, &text)) return false;
     bool value = slice_equal(text, slice_text("true"));
     if (!value && !slice_equal(text, slice_text("false"))) return false;
-    lua_pop(L, 1);
     lua_pushboolean(L, value);
     return true;
 }
 
-/* 10.0 is 10: some languages do not distinguish them. */
-static bool fit_integer(lua_State *L)
+/* 10.0 counts as 10, because some languages do not distinguish them. */
+static bool to_integer(lua_State *L, struct slice text)
 {
-    struct slice text;
-    int64_t integer;
-    int whole;
-    if (lua_isinteger(L, -1)) return true;
-    if (lua_type(L, -1) == LUA_TNUMBER)
-        integer = lua_tointegerx(L, -1, &whole);
-    else
-        whole = text_on_top(L, &text) && slice_integer(text, &integer);
-    if (!whole) return false;
-    lua_pop(L, 1);
+    int whole = false;
+    int64_t integer = lua_type(L, -1) == LUA_TNUMBER ? lua_tointegerx(L, -1, &whole) : 0;
+    if (!whole && !slice_integer(text, &integer)) return false;
     lua_pushinteger(L, integer);
     return true;
 }
 
-/* Decimal only: Lua would also read "0x10" and " 1 ". 1e999 is not a number, as in JSON. */
-static bool fit_number(lua_State *L)
+/* Only decimal text is accepted, although Lua would also read "0x10" and " 1 ". 1e999 is refused, as in JSON. */
+static bool to_number(lua_State *L, struct slice text)
 {
-    struct slice text;
-    if (lua_type(L, -1) == LUA_TNUMBER) return true;
-    if (!text_on_top(L, &text) || text.size == 0) return false;
-    const char *digits = lua_tostring(L, -1);
-    bool decimal = strspn(digits, "0123456789+-.eE") == text.size && isfinite(strtod(digits, NULL));
-    if (!decimal || !lua_stringtonumber(L, digits)) return false;
-    lua_remove(L, -2);
-    return true;
-}
-
-static bool fit_string(lua_State *L)
-{
-    return lua_type(L, -1) == LUA_TSTRING;
-}
-
-static bool fit_table(lua_State *L)
-{
-    return lua_istable(L, -1);
+    const char *digits = (const char *)text.data;
+    return strspn(digits, "0123456789+-.eE") == text.size && isfinite(strtod(digits, NULL)) &&
+           lua_stringtonumber(L, digits);
 }
 
 static const struct type {
-    const char *name, *wanted;
-    fit_value *fit; /* null: any value does */
+    const char *name;
+    const char *wanted; /* for errors; null: any value is accepted */
+    int accepted;       /* the Lua type whose values need no conversion */
+    bool (*convert)(lua_State *L, struct slice text);
 } types[] = {
-    {"any", "anything", NULL},
-    {"boolean", "true or false", fit_boolean},
-    {"integer", "an integer", fit_integer},
-    {"number", "a number", fit_number},
-    {"string", "a string", fit_string},
-    {"table", "a table", fit_table},
+    {"any", NULL, LUA_TNONE, NULL},
+    {"boolean", "true or false", LUA_TBOOLEAN, to_boolean},
+    {"integer", "an integer", LUA_TNONE, to_integer},
+    {"number", "a number", LUA_TNUMBER, to_number},
+    {"string", "a string", LUA_TSTRING, NULL},
+    {"table", "a table", LUA_TTABLE, NULL},
 };
 
 static const struct type *type_of(struct slice name)
 {
     for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
-        if (name.size == 0 || name.data[0] != types[i].name[0]) continue;
         if (slice_equal(name, slice_text(types[i].name))) return &types[i];
     }
     return NULL;
 }
 
-/* Reads the head of a map of names; an empty table was encoded as an array. */
+/* Gives the value on top this type. Returns false if that is not possible. */
+static bool convert(lua_State *L, const struct type *type)
+{
+    if (!type->wanted || lua_type(L, -1) == type->accepted) return true;
+    struct slice text = lua_type(L, -1) == LUA_TSTRING ? value_text(L, -1) : slice_text("");
+    if (!type->convert || !type->convert(L, text)) return false;
+    lua_remove(L, -2);
+    return true;
+}
+
+/* Reads the head of a map of names. An empty table was encoded as an array. */
 static bool read_names(struct mp_reader *reader, uint32_t *count)
 {
     struct mp_item item;
@@ -117,8 +93,7 @@ static bool read_names(struct mp_reader *reader, uint32_t *count)
 
 /* ---- while the app loads ---- */
 
-/* Checks a declaration and adds it to the table on top. */
-static void take_declaration(lua_State *L, struct slice name, struct slice fields)
+static void check_declaration(lua_State *L, struct slice name, struct slice fields)
 {
     const struct fsm *fsm = fsm_of(L);
     struct mp_reader reader = mp_reader_of(fields);
@@ -140,8 +115,7 @@ static void take_declaration(lua_State *L, struct slice name, struct slice field
         }
         lua_pop(L, 1);
     }
-    value_push_text(L, fields);
-    lua_rawset(L, -3);
+    lua_pop(L, 1);
 }
 
 void fsm_take_arguments(lua_State *L, int module)
@@ -149,40 +123,30 @@ void fsm_take_arguments(lua_State *L, int module)
     struct fsm *fsm = fsm_of(L);
     struct slice name, fields;
     uint32_t count = 0;
-    fsm->arguments = 0;
-    if (lua_getfield(L, module, "arguments") == LUA_TNIL) {
-        lua_settop(L, module);
-        return;
-    }
+    if (lua_getfield(L, module, "arguments") == LUA_TNIL) return;
     buffer_clear(&fsm->types);
     value_encode(L, -1, &fsm->types);
-    lua_newtable(L);
     struct mp_reader reader = mp_reader_of(buffer_slice(&fsm->types));
     bool good = read_names(&reader, &count);
     for (; good && count > 0; count--) {
         good = mp_read_string(&reader, &name) && mp_skip(&reader, &fields);
-        if (good) take_declaration(L, name, fields);
+        if (good) check_declaration(L, name, fields);
     }
     if (!good) luaL_error(L, "fsm.lua: `arguments` is a table of tables: { NAME = { ARGUMENT = \"integer\" } }");
-    fsm->arguments = luaL_ref(L, LUA_REGISTRYINDEX);
-    lua_settop(L, module);
 }
 
-/* ---- when they come ---- */
+/* ---- in a call ---- */
 
-/* Pushes the declared fields of a command or query. false: it declares none, and nothing is pushed. */
-static bool push_declared(lua_State *L, int name, struct slice *fields)
+bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls)
 {
-    const struct fsm *fsm = fsm_of(L);
-    if (fsm->arguments == 0) return false;
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->arguments);
-    lua_pushvalue(L, name);
-    lua_rawget(L, -2);
-    lua_replace(L, -2);
-    *fields = value_text(L, -1);
-    if (fields->data) return true;
-    lua_pop(L, 1);
-    return false;
+    struct mp_reader reader = mp_reader_of(bytes);
+    if (bytes.size > 0) {
+        if (!(keep_nulls ? value_push_data : value_push_arguments)(L, &reader)) return false;
+        if (!lua_isnil(L, -1)) return true;
+        lua_pop(L, 1);
+    }
+    lua_newtable(L);
+    return true;
 }
 
 /* Describes the value on top in an error. */
@@ -221,14 +185,13 @@ static const char *find_unknown(lua_State *L, const char *name, struct slice fie
 }
 
 /* Checks and converts the arguments on top. Null: they are correct. */
-static const char *fit_all(lua_State *L, const char *name, struct slice fields)
+static const char *convert_all(lua_State *L, const char *name, struct slice fields)
 {
     int arguments = lua_gettop(L);
     struct mp_reader reader = mp_reader_of(fields);
     struct slice field, type;
-    uint32_t count, known = 0, given = 0;
+    uint32_t count, known = 0, given = (uint32_t)value_count_keys(L, arguments);
     if (!read_names(&reader, &count)) return NULL;
-    for (lua_pushnil(L); lua_next(L, arguments); lua_pop(L, 1)) given++;
     while (known < given && mp_read_string(&reader, &field) && mp_read_string(&reader, &type)) {
         const char *text = value_push_text(L, field);
         lua_pushvalue(L, -1);
@@ -237,11 +200,11 @@ static const char *fit_all(lua_State *L, const char *name, struct slice fields)
             continue;
         }
         const struct type *wanted = type_of(type);
-        if (wanted->fit && value_is_null(L, -1)) {
+        if (wanted->wanted && value_is_null(L, -1)) {
             given--;
             lua_pop(L, 1);
             lua_pushnil(L);
-        } else if (!wanted->fit || wanted->fit(L)) {
+        } else if (convert(L, wanted)) {
             known++;
         } else {
             const char *shown = push_shown(L);
@@ -253,22 +216,13 @@ static const char *fit_all(lua_State *L, const char *name, struct slice fields)
     return given == known ? NULL : find_unknown(L, name, fields);
 }
 
-const char *fsm_push_declared_arguments(lua_State *L, int name, struct slice bytes)
+const char *fsm_push_declared_arguments(lua_State *L, const char *name, struct slice bytes)
 {
     struct slice fields;
-    struct mp_reader reader = mp_reader_of(bytes);
-    if (!push_declared(L, name, &fields)) return fsm_push_arguments(L, bytes) ? NULL : FSM_NO_ARGUMENTS;
-    int top = lua_gettop(L);
-    if (bytes.size > 0 && !value_push_data(L, &reader)) return FSM_NO_ARGUMENTS;
-    if (bytes.size == 0 || lua_isnil(L, -1)) {
-        lua_settop(L, top);
-        lua_newtable(L);
-    }
-    if (!lua_istable(L, -1)) {
-        return lua_pushfstring(L, "%s takes named arguments, in a table, not a %s", lua_tostring(L, name),
-                               luaL_typename(L, -1));
-    }
-    const char *objection = fit_all(L, lua_tostring(L, name), fields);
-    if (!objection) lua_remove(L, top);
-    return objection;
+    bool declared = mp_map_get(fsm_types(fsm_of(L)), name, &fields);
+    if (!fsm_push_arguments(L, bytes, declared))
+        return "the arguments are nested too deep, or a key is not a string or an integer";
+    if (!declared) return NULL;
+    if (lua_istable(L, -1)) return convert_all(L, name, fields);
+    return lua_pushfstring(L, "%s takes named arguments, in a table, not a %s", name, luaL_typename(L, -1));
 }

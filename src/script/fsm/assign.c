@@ -34,24 +34,24 @@ static bool spend(struct builder *builder, size_t bytes)
     return builder->steps <= builder->steps_max;
 }
 
-static struct state_table *build(struct builder *builder, int at, unsigned room);
+static struct state_table *build(struct builder *builder, int at, unsigned levels);
 
-static bool build_value(struct builder *builder, int at, unsigned room, struct state_value *value)
+static bool build_value(struct builder *builder, int at, unsigned levels, struct state_value *value)
 {
     *value = tree_value(builder->L, at);
     if (value->type == STATE_STRING) return spend(builder, value->string.size);
-    if (value->type == STATE_TABLE) value->table = build(builder, at, room);
+    if (value->type == STATE_TABLE) value->table = build(builder, at, levels);
     return value->type != STATE_TABLE || value->table != NULL;
 }
 
-static bool takes(struct builder *builder, uint64_t bytes)
+static bool add_bytes(struct builder *builder, uint64_t bytes)
 {
     builder->bytes += bytes;
     return builder->bytes <= builder->bytes_max;
 }
 
 /* Null, and nothing is spent: not a record, or too many steps. Costs the same steps as build_keys. */
-static struct state_table *build_record(struct builder *builder, int at, enum value_tag mark)
+static struct state_table *build_record(struct builder *builder, int at, enum value_tag tag)
 {
     lua_State *L = builder->L;
     struct state_field fields[STATE_FIELDS_MAX];
@@ -67,16 +67,16 @@ static struct state_table *build_record(struct builder *builder, int at, enum va
         lua_pop(L, 2);
         return NULL;
     }
-    if (count == 0 && mark != VALUE_OBJECT && mark != VALUE_ARRAY) return state_build_undecided();
-    struct state_table *record = state_build_record(fields, count, mark == VALUE_OBJECT);
+    if (count == 0 && tag != VALUE_OBJECT && tag != VALUE_ARRAY) return state_build_undecided();
+    struct state_table *record = state_build_record(fields, count, tag == VALUE_OBJECT);
     if (record) builder->steps = trial.steps;
     return record;
 }
 
-static struct state_table *build_keys(struct builder *builder, int at, enum value_tag mark, unsigned room)
+static struct state_table *build_keys(struct builder *builder, int at, enum value_tag tag, unsigned levels)
 {
     lua_State *L = builder->L;
-    struct state_table *table = state_build(mark == VALUE_OBJECT);
+    struct state_table *table = state_build(tag == VALUE_OBJECT);
     int top = lua_gettop(L);
     lua_pushnil(L);
     while (lua_next(L, at)) {
@@ -84,7 +84,7 @@ static struct state_table *build_keys(struct builder *builder, int at, enum valu
         struct state_value value;
         bool good = tree_to_key(L, -2, &key) && !state_has_json_duplicate(table, key) &&
                     spend(builder, key.is_string ? key.string.size : 0) &&
-                    build_value(builder, lua_gettop(L), room - 1, &value);
+                    build_value(builder, lua_gettop(L), levels - 1, &value);
         if (!good) {
             lua_settop(L, top);
             state_discard(table);
@@ -96,24 +96,24 @@ static struct state_table *build_keys(struct builder *builder, int at, enum valu
     return table;
 }
 
-/* Null: the table is refused. `room` is how many levels of tables it may have. */
-static struct state_table *build(struct builder *builder, int at, unsigned room)
+/* Null: the table is refused. `levels` is how many levels of tables it may have. */
+static struct state_table *build(struct builder *builder, int at, unsigned levels)
 {
     lua_State *L = builder->L;
-    if (room == 0 || !lua_checkstack(L, STACK_SLOTS)) return NULL;
+    if (levels == 0 || !lua_checkstack(L, STACK_SLOTS)) return NULL;
     if (sandbox_is_handle(L, at)) return state_build(true);
     if (!lua_istable(L, at) || !value_is_storable(L, at)) return NULL;
-    enum value_tag mark = value_tag_of(L, at);
-    struct state_table *table = build_record(builder, at, mark);
-    if (!table) table = build_keys(builder, at, mark, room);
-    if (!table || takes(builder, state_weight(table))) return table;
+    enum value_tag tag = value_tag_of(L, at);
+    struct state_table *table = build_record(builder, at, tag);
+    if (!table) table = build_keys(builder, at, tag, levels);
+    if (!table || add_bytes(builder, state_weight(table))) return table;
     state_discard(table);
     return NULL;
 }
 
 /* The builder has stopped at the first problem that it met, and another node may have met another one first. So this
  * function looks for each kind in turn: a mistake in the value, too many bytes, too many steps. */
-static _Noreturn void explain(lua_State *L, int at, unsigned depth)
+static _Noreturn void raise_build_error(lua_State *L, int at, unsigned depth)
 {
     struct fsm *fsm = fsm_of(L);
     struct value_rules rules = {
@@ -141,9 +141,9 @@ struct state_table *fsm_build(lua_State *L, int at, unsigned depth)
         .steps_max = budget->steps_left > 0 ? (uint64_t)budget->steps_left : 0,
         .bytes_max = fsm_growth_max(fsm_of(L)),
     };
-    if (depth > VALUE_DEPTH_MAX) explain(L, at, depth);
+    if (depth > VALUE_DEPTH_MAX) raise_build_error(L, at, depth);
     struct state_table *built = build(&builder, at, VALUE_DEPTH_MAX - depth + 1);
-    if (!built) explain(L, at, depth);
+    if (!built) raise_build_error(L, at, depth);
     budget_take(budget, builder.steps);
     return built;
 }
@@ -177,24 +177,24 @@ static void put(lua_State *L, struct state_table *table, struct state_key key, s
 }
 
 /* Refuses 1 beside "1". */
-static void refuse_twin(lua_State *L, const struct state_table *table, struct state_key key)
+static void refuse_duplicate(lua_State *L, const struct state_table *table, struct state_key key)
 {
     if (!state_has_json_duplicate(table, key)) return;
     tree_push_key(L, key);
-    luaL_error(L, VALUE_TWIN, lua_tostring(L, -1));
+    luaL_error(L, VALUE_DUPLICATE, lua_tostring(L, -1));
 }
 
 void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, int at)
 {
     struct state_value value = tree_value(L, at);
     if (value.type != STATE_TABLE) {
-        if (value.type != STATE_NIL) refuse_twin(L, table, key);
+        if (value.type != STATE_NIL) refuse_duplicate(L, table, key);
         put(L, table, key, value);
         return;
     }
     struct state_table *there = sandbox_is_handle(L, at) ? state_get_table(table, key) : NULL;
     if (there && fsm_follow_link(fsm_of(L), there) == fsm_table_of(L, at)) return;
-    refuse_twin(L, table, key);
+    refuse_duplicate(L, table, key);
     put(L, table, key, state_of_table(fsm_build(L, at, state_depth(table) + 1)));
     fsm_adopt(L, at, state_get_table(table, key));
 }

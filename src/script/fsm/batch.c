@@ -28,10 +28,10 @@ static bool read_call(struct mp_reader *reader, struct fsm_call *call, bool *que
 }
 
 /* Redis has a code of its own for a script that does not end. */
-static enum error_code tell_busy(struct fsm *fsm, struct buffer *reply, size_t told)
+static enum error_code write_busy(struct fsm *fsm, struct buffer *reply, size_t reply_start)
 {
     char text[FSM_MESSAGE_MAX];
-    reply->size = told;
+    reply->size = reply_start;
     struct mp_map map = mp_map_begin(reply);
     mp_put_text(&map, "code", "BUSY");
     mp_put_text(&map, "message", fsm_failure_text(fsm, text));
@@ -57,11 +57,12 @@ enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struc
         struct fsm_call call = {.fsm = fsm, .reply = reply, .has_database = true};
         if (!read_call(&reader, &call, &query) || !(query || writes)) break;
         buffer_append_byte(reply, 0);
-        size_t told = reply->size;
+        size_t reply_start = reply->size;
         enum error_code code = query ? fsm_call_query(&call) : fsm_call_command(&call, state_bytes(fsm->state));
         if (code == ERROR_INTERNAL) return code;
-        if (code == ERROR_COMMAND_FAILED && fsm->budget.stop == BUDGET_STEPS) code = tell_busy(fsm, reply, told);
-        reply->data[told - 1] = (uint8_t)code;
+        if (code == ERROR_COMMAND_FAILED && fsm->budget.stop == BUDGET_STEPS)
+            code = write_busy(fsm, reply, reply_start);
+        reply->data[reply_start - 1] = (uint8_t)code;
         steps += fsm->budget.steps_max - (uint64_t)fsm->budget.steps_left;
         if (fsm->budget.stop != BUDGET_RUNS || fsm->reads >= BATCH_READS || steps >= BATCH_STEPS ||
             reply->size - begin >= BATCH_REPLY_BYTES)
@@ -125,10 +126,8 @@ void fsm_take_redis(lua_State *L, int module)
 {
     struct buffer *rows = &fsm_of(L)->redis;
     const char *wrong = NULL;
-    int type = lua_getfield(L, module, "redis");
-    if (type != LUA_TNIL && type != LUA_TTABLE)
-        luaL_error(L, "fsm.lua: `redis` must be a table, it is a %s", luaL_typename(L, -1));
-    for (lua_pushnil(L); type == LUA_TTABLE && lua_next(L, module + 1);) {
+    int type = lua_getfield(L, module, "redis"), table = lua_gettop(L);
+    for (lua_pushnil(L); type == LUA_TTABLE && lua_next(L, table);) {
         struct fsm_redis row = {.arity = -1};
         struct slice name = lua_type(L, -2) == LUA_TSTRING ? value_text(L, -2) : slice_text("");
         if (read_row(L, name, &row))
@@ -145,7 +144,7 @@ void fsm_take_redis(lua_State *L, int module)
     }
     size_t size = sizeof(struct fsm_redis);
     if (rows->size > 0) qsort(rows->data, rows->size / size, size, compare_rows);
-    lua_settop(L, module);
+    lua_settop(L, table - 1);
 }
 
 const struct fsm_redis *fsm_redis_rows(const struct fsm *fsm, size_t *count)

@@ -64,8 +64,3 @@ void fsm_about(struct fsm *fsm, struct slice bundle, struct buffer *out)
     value_encode(reader, -1, out);
     lua_close(reader);
 }
-
-const struct state *fsm_state(const struct fsm *fsm)
-{
-    return fsm->state;
-}

@@ -132,7 +132,7 @@ static bool in_module(lua_State *L)
 
 /* __index of a library (its name is the upvalue; nil: the globals): a missing function raises an error. For modules
  * that are being loaded it is nil, so that they can test for it: "unpack or table.unpack". */
-static int touch(lua_State *L)
+static int explain_missing(lua_State *L)
 {
     if (in_module(L)) return 0;
     const char *library = lua_tostring(L, lua_upvalueindex(1));
@@ -174,7 +174,7 @@ static void push_proxy(lua_State *L, const char *library)
 {
     lua_createtable(L, 0, 1);
     lua_pushstring(L, library);
-    lua_pushcclosure(L, touch, 1);
+    lua_pushcclosure(L, explain_missing, 1);
     lua_setfield(L, -2, "__index");
     lua_setmetatable(L, -2);
 
@@ -221,7 +221,6 @@ static void add_globals(lua_State *L)
 void fsm_open_environment(lua_State *L)
 {
     value_name_null(L);
-    value_open_tags(L);
     sandbox_push_globals(L);
     add_globals(L);
     int globals = lua_gettop(L);

@@ -132,22 +132,22 @@ const char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX])
 {
     static const char advice[] = "nothing was changed. Delete what is not needed, or raise the limit with `moonclave "
                                  "config set state_bytes_max=...`";
-    uint64_t most = fsm->settings.state_bytes_max;
+    uint64_t bytes_max = fsm->settings.state_bytes_max;
     if (fsm->budget.stop == BUDGET_STATE)
         snprintf(text, FSM_MESSAGE_MAX, "more than state_bytes_max, %" PRIu64 " bytes, would be added at once: %s",
-                 most, advice);
+                 bytes_max, advice);
     else
         snprintf(text, FSM_MESSAGE_MAX,
                  "the state would take %" PRIu64 " bytes, and state_bytes_max is %" PRIu64 ": %s",
-                 state_bytes(fsm->state), most, advice);
+                 state_bytes(fsm->state), bytes_max, advice);
     return text;
 }
 
 uint64_t fsm_growth_max(const struct fsm *fsm)
 {
     if (fsm->settings.state_bytes_max == 0) return UINT64_MAX;
-    uint64_t most = fsm->settings.state_bytes_max;
-    return most < fsm->budget.memory_max ? most : fsm->budget.memory_max;
+    uint64_t bytes_max = fsm->settings.state_bytes_max;
+    return bytes_max < fsm->budget.memory_max ? bytes_max : fsm->budget.memory_max;
 }
 
 void fsm_check_growth(lua_State *L, uint64_t grown)

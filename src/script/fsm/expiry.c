@@ -5,7 +5,7 @@
  * expiries within a table are those whose paths begin with the table's path. When a table moves or is copied, they
  * are gathered, and then planted under the new path.
  *
- * A table that a command has taken out of the state may come back. Meanwhile its expiries are in fsm->aside, under a
+ * A table that a command has taken out of the state may come back. Meanwhile its expiries are in fsm->detached, under a
  * path that begins with the table's address.
  */
 #include "script/fsm/internal.h"
@@ -15,14 +15,14 @@
 
 #include <assert.h>
 
-#define ASIDE        0xc1 /* the first byte of such a path; msgpack never uses it */
+#define DETACHED     0xc1 /* the first byte of such a path; msgpack never uses it */
 #define EXPIRY_BYTES 64   /* charged for each expiry that moves, besides its path */
 
 /* ---- paths ---- */
 
-static void write_aside(const struct state_table *table, struct buffer *out)
+static void write_detached(const struct state_table *table, struct buffer *out)
 {
-    buffer_append_byte(out, ASIDE);
+    buffer_append_byte(out, DETACHED);
     buffer_append(out, &(uint64_t){(uintptr_t)table}, sizeof(uint64_t));
 }
 
@@ -34,7 +34,7 @@ static void write_path(const struct state_table *table, struct buffer *out)
         write_path(parent, out);
         tree_write_key(key, out);
     } else if (!state_table_alive(table)) {
-        write_aside(table, out);
+        write_detached(table, out);
     }
 }
 
@@ -56,20 +56,20 @@ static struct state_key read_key(struct mp_reader *path)
 
 /* ---- expiries by path ---- */
 
-static bool is_aside(struct slice path)
+static bool is_detached(struct slice path)
 {
-    return path.size > 0 && *path.data == ASIDE;
+    return path.size > 0 && *path.data == DETACHED;
 }
 
-static struct state_table *home_of(const struct fsm *fsm, struct slice path) /* null: it has no expiries yet */
+static struct state_table *expiries_of(const struct fsm *fsm, struct slice path) /* null: it has no expiries yet */
 {
-    return is_aside(path) ? fsm->aside : timers_part(fsm, PART_EXPIRIES);
+    return is_detached(path) ? fsm->detached : timers_part(fsm, PART_EXPIRIES);
 }
 
 static void enqueue(struct fsm *fsm, struct slice path, struct state_value time, struct state_value value)
 {
     uint8_t head[9] = {[8] = 'K'};
-    if (time.type == STATE_NIL || is_aside(path)) return;
+    if (time.type == STATE_NIL || is_detached(path)) return;
     put_sorted(head, (uint64_t)time.integer);
     buffer_clear(&fsm->scratch);
     buffer_append(&fsm->scratch, head, sizeof head);
@@ -80,25 +80,25 @@ static void enqueue(struct fsm *fsm, struct slice path, struct state_value time,
 /* A nil time removes the expiry. */
 static void set(struct fsm *fsm, struct slice path, struct state_value time)
 {
-    const struct state_table *home = home_of(fsm, path);
-    struct state_value old = home ? state_get(home, state_key_string(path)) : state_nil();
+    const struct state_table *expiries = expiries_of(fsm, path);
+    struct state_value old = expiries ? state_get(expiries, state_key_string(path)) : state_nil();
     if (time.type == STATE_NIL && old.type == STATE_NIL) return;
     timers_prepare(fsm);
-    if (is_aside(path) && !fsm->aside) fsm->aside = state_build(true);
+    if (is_detached(path) && !fsm->detached) fsm->detached = state_build(true);
     enqueue(fsm, path, old, state_nil());
     enqueue(fsm, path, time, state_boolean(true));
-    state_put(fsm->state, home_of(fsm, path), state_key_string(path), time);
+    state_put(fsm->state, expiries_of(fsm, path), state_key_string(path), time);
 }
 
 /* Adds the expiries below fsm->path to fsm->carried, each as its time and the rest of its path. */
-static void gather(struct fsm *fsm)
+static void copy_below(struct fsm *fsm)
 {
     const struct slice path = buffer_slice(&fsm->path);
     struct state_cursor cursor;
     struct state_key key;
     struct state_value time;
-    if (!home_of(fsm, path)) return;
-    state_scan(&cursor, home_of(fsm, path), &(struct state_range){.prefix = path});
+    if (!expiries_of(fsm, path)) return;
+    state_scan(&cursor, expiries_of(fsm, path), &(struct state_range){.prefix = path});
     while (state_scan_next(&cursor, &key, &time)) {
         if (key.string.size == path.size) continue;
         mp_write_integer(&fsm->carried, time.integer);
@@ -106,36 +106,38 @@ static void gather(struct fsm *fsm)
     }
 }
 
-/* Sets or removes the carried expiries from byte `from` on, below fsm->path. `places`: the new positions of the first
- * `count` elements of a list. Returns the bytes to charge, and stops when they exceed `most`. */
-static uint64_t plant(struct fsm *fsm, size_t from, bool removes, const uint32_t *places, uint32_t count, uint64_t most)
+/* Sets or removes the carried expiries from byte `from` on, below fsm->path. `positions`: the new positions of the
+ * first `count` elements of a list. Returns the bytes to charge, and stops when they exceed `bytes_max`. */
+static uint64_t place_carried(struct fsm *fsm, size_t from, bool removes, const uint32_t *positions, uint32_t count,
+                              uint64_t bytes_max)
 {
     if (fsm->carried.size == from) return 0;
     struct mp_reader reader = mp_reader_of(slice_of(fsm->carried.data + from, fsm->carried.size - from));
     const size_t size = fsm->path.size;
     struct slice rest;
     struct mp_item time;
-    uint64_t planted = 0;
+    uint64_t written = 0;
     while (mp_read(&reader, &time) && mp_read_string(&reader, &rest)) {
         struct mp_reader keys = mp_reader_of(rest);
         struct state_key first = read_key(&keys);
-        if (!first.is_string && first.integer >= 1 && first.integer <= count) first.integer = places[first.integer - 1];
+        if (!first.is_string && first.integer >= 1 && first.integer <= count)
+            first.integer = positions[first.integer - 1];
         tree_write_key(first, &fsm->path);
         buffer_append(&fsm->path, keys.at, (size_t)(keys.end - keys.at));
         set(fsm, buffer_slice(&fsm->path), removes ? state_nil() : state_integer(time.integer));
-        planted += EXPIRY_BYTES + fsm->path.size;
+        written += EXPIRY_BYTES + fsm->path.size;
         fsm->path.size = size;
-        if (planted > most) break;
+        if (written > bytes_max) break;
     }
-    return planted;
+    return written;
 }
 
 /* Removes the expiries below fsm->path, and adds them to fsm->carried. Returns where they begin there. */
-static size_t uproot(struct fsm *fsm)
+static size_t take_below(struct fsm *fsm)
 {
     size_t from = fsm->carried.size;
-    gather(fsm);
-    plant(fsm, from, true, NULL, 0, UINT64_MAX);
+    copy_below(fsm);
+    place_carried(fsm, from, true, NULL, 0, UINT64_MAX);
     return from;
 }
 
@@ -143,17 +145,17 @@ static size_t uproot(struct fsm *fsm)
 
 static bool expiry_exists(const struct fsm *fsm)
 {
-    return state_system_root(fsm->state) && (fsm->aside || state_count(timers_part(fsm, PART_EXPIRIES)) > 0);
+    return state_system_root(fsm->state) && (fsm->detached || state_count(timers_part(fsm, PART_EXPIRIES)) > 0);
 }
 
 /* Moves the expiries below fsm->path, which is the path of `table`, to the path that the table has outside the tree. */
-static void set_aside(struct fsm *fsm, const struct state_table *table)
+static void detach_below(struct fsm *fsm, const struct state_table *table)
 {
-    size_t from = uproot(fsm);
+    size_t from = take_below(fsm);
     if (fsm->mode != FSM_IDLE) {
         buffer_clear(&fsm->path);
-        write_aside(table, &fsm->path);
-        plant(fsm, from, false, NULL, 0, UINT64_MAX);
+        write_detached(table, &fsm->path);
+        place_carried(fsm, from, false, NULL, 0, UINT64_MAX);
     }
     fsm->carried.size = from;
 }
@@ -164,13 +166,13 @@ void expiry_detach(struct fsm *fsm, const struct state_table *table, struct stat
     struct state_value gone = state_get(table, key);
     if (gone.type == STATE_NIL) return;
     set(fsm, find_path(fsm, table, &key), state_nil());
-    if (gone.type == STATE_TABLE) set_aside(fsm, gone.table);
+    if (gone.type == STATE_TABLE) detach_below(fsm, gone.table);
 }
 
 void expiry_detach_root(struct fsm *fsm)
 {
     buffer_clear(&fsm->path);
-    if (expiry_exists(fsm)) set_aside(fsm, state_root(fsm->state));
+    if (expiry_exists(fsm)) detach_below(fsm, state_root(fsm->state));
 }
 
 void expiry_copy_from(struct fsm *fsm, const struct state_table *table)
@@ -178,17 +180,18 @@ void expiry_copy_from(struct fsm *fsm, const struct state_table *table)
     buffer_clear(&fsm->carried);
     if (!expiry_exists(fsm)) return;
     find_path(fsm, table, NULL);
-    gather(fsm);
+    copy_below(fsm);
 }
 
-static void plant_charged(lua_State *L, const uint32_t *places, uint32_t count)
+static void place_carried_charged(lua_State *L, const uint32_t *positions, uint32_t count)
 {
     struct fsm *fsm = fsm_of(L);
     if (fsm->carried.size > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
-    uint64_t before = state_written(fsm->state), planted = plant(fsm, 0, false, places, count, fsm->budget.memory_max);
-    if (planted > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
+    uint64_t before = state_written(fsm->state),
+             written = place_carried(fsm, 0, false, positions, count, fsm->budget.memory_max);
+    if (written > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
     buffer_clear(&fsm->carried);
-    budget_charge_bytes(L, planted);
+    budget_charge_bytes(L, written);
     fsm_charge_written(L, before);
 }
 
@@ -196,19 +199,19 @@ void expiry_copy_to(lua_State *L, const struct state_table *table)
 {
     if (fsm_of(L)->carried.size == 0) return;
     find_path(fsm_of(L), table, NULL);
-    plant_charged(L, NULL, 0);
+    place_carried_charged(L, NULL, 0);
 }
 
 void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count)
 {
     struct fsm *fsm = fsm_of(L);
     if (!expiry_exists(fsm)) return;
-    uint32_t *places = lua_newuserdatauv(L, count * sizeof *places, 0);
-    for (uint32_t i = 0; i < count; i++) places[from[i]] = i + 1;
+    uint32_t *positions = lua_newuserdatauv(L, count * sizeof *positions, 0);
+    for (uint32_t i = 0; i < count; i++) positions[from[i]] = i + 1;
     find_path(fsm, table, NULL);
     buffer_clear(&fsm->carried);
-    uproot(fsm);
-    plant_charged(L, places, count);
+    take_below(fsm);
+    place_carried_charged(L, positions, count);
     lua_pop(L, 1);
 }
 
@@ -264,6 +267,7 @@ int fsm_expires(lua_State *L)
     if (state_reading) state_read_key(table, key);
     struct slice path = find_path(fsm, table, &key);
     budget_charge_bytes(L, path.size);
-    tree_push_plain(L, home_of(fsm, path) ? state_get(home_of(fsm, path), state_key_string(path)) : state_nil());
+    tree_push_plain(L,
+                    expiries_of(fsm, path) ? state_get(expiries_of(fsm, path), state_key_string(path)) : state_nil());
     return 1;
 }

@@ -12,7 +12,6 @@
 #include "base/memory.h"
 #include "base/types/request.h"
 #include "script/bundle.h"
-#include "script/sandbox/write_guards/census.h"
 #include "script/sandbox/math.h"
 #include "script/values.h"
 #include "state/readers.h"
@@ -108,16 +107,10 @@ struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, 
     return fsm;
 }
 
-struct fsm *fsm_new_like(const struct fsm *fsm)
-{
-    struct fsm *beside = fsm_new(&fsm->settings, fsm->log, fsm->log_context);
-    beside->budget.fail_in = fsm->budget.fail_in;
-    return beside;
-}
-
 static void close_fsm(struct fsm *fsm)
 {
-    fsm_restore_abandon(fsm);
+    state_restore_free(fsm->restore);
+    fsm->restore = NULL;
     if (fsm->snapshot) state_snapshot_end(fsm->snapshot);
     fsm->snapshot = NULL;
     lua_close(fsm->L);
@@ -244,19 +237,6 @@ enum error_code fsm_run_ended(struct fsm *fsm, int status)
     return status != LUA_OK || fsm->budget.stop != BUDGET_RUNS ? ERROR_COMMAND_FAILED : ERROR_OK;
 }
 
-/* Missing and nil arguments become an empty table. false: Lua cannot hold one of the values. */
-bool fsm_push_arguments(lua_State *L, struct slice bytes)
-{
-    struct mp_reader reader = mp_reader_of(bytes);
-    if (bytes.size > 0) {
-        if (!value_push_arguments(L, &reader)) return false;
-        if (!lua_isnil(L, -1)) return true;
-        lua_pop(L, 1);
-    }
-    lua_newtable(L);
-    return true;
-}
-
 /* Ends a call without running the command or query. */
 static int refuse(struct fsm_call *call, enum error_code code, const char *message)
 {
@@ -273,20 +253,16 @@ static int run_named(lua_State *L)
     fsm->denied = call->denied;
     value_push_text(L, call->name);
     lua_rawgeti(L, LUA_REGISTRYINDEX, query ? fsm->queries : fsm->commands);
-    bool found = false;
-    if (fsm->loaded) {
-        lua_pushvalue(L, 2);
-        found = lua_rawget(L, 3) == LUA_TFUNCTION;
-    }
-    if (!found) {
+    lua_pushvalue(L, 2);
+    if (!fsm->loaded || lua_rawget(L, 3) != LUA_TFUNCTION) {
         lua_pushfstring(L, "the app has no %s '%s'", query ? "query" : "command", lua_tostring(L, 2));
         return refuse(call, ERROR_NO_SUCH_COMMAND, lua_tostring(L, -1));
     }
     fsm_push_table(fsm, state_root(fsm->state));
     fsm_check_unpacked(L, call->arguments);
-    const char *objection = fsm_push_declared_arguments(L, 2, call->arguments);
+    const char *objection = fsm_push_declared_arguments(L, lua_tostring(L, 2), call->arguments);
     if (objection) return refuse(call, ERROR_BAD_REQUEST, objection);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->context);
+    fsm_push_context(L);
     if (call->has_database) lua_pushinteger(L, call->database);
     lua_call(L, 3 + call->has_database, 2);
     if (!lua_toboolean(L, -2) && !lua_isnil(L, -1)) {
@@ -390,14 +366,14 @@ static enum error_code answer(struct fsm_call *call, enum fsm_mode mode)
 enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
 {
     struct fsm *fsm = call->fsm;
-    size_t told = call->reply->size;
+    size_t reply_start = call->reply->size;
     state_begin(fsm->state);
     enum error_code code = answer(call, FSM_COMMAND);
     bool stopped = code == ERROR_COMMAND_FAILED && fsm->budget.stop == BUDGET_STATE;
     if (stopped || (code == ERROR_OK && fsm_is_full(fsm, before))) {
         char text[FSM_MESSAGE_MAX];
         code = ERROR_STATE_FULL;
-        call->reply->size = told;
+        call->reply->size = reply_start;
         reply_write_error(call->reply, code, fsm_full_text(fsm, text));
     }
     if (code)
@@ -454,7 +430,12 @@ static enum error_code machine_query(void *context, struct slice body, struct bu
 static uint64_t machine_hash(void *context)
 {
     const struct fsm *fsm = context;
-    return fsm->upgrade ? fsm_upgrade_hash(fsm) : state_hash(fsm->state);
+    return fsm->upgrade ? fsm->hash_before_upgrade : state_hash(fsm->state);
+}
+
+const struct state *fsm_state(const struct fsm *fsm)
+{
+    return fsm->state;
 }
 
 static uint64_t machine_bytes(void *context)

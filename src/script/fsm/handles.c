@@ -166,6 +166,6 @@ void fsm_end_handles(struct fsm *fsm)
         if (lua_pcall(fsm->L, 0, 0, 0) != LUA_OK) lua_pop(fsm->L, 1);
     }
     fsm->handle_count = 0;
-    if (fsm->aside) state_discard(fsm->aside);
-    fsm->aside = NULL;
+    if (fsm->detached) state_discard(fsm->detached);
+    fsm->detached = NULL;
 }

@@ -29,7 +29,8 @@ struct fsm {
     struct state_restore *stage;     /* the same for a restore in the background */
     uint64_t stage_bytes_max;        /* its state_bytes_max */
     struct fsm_upgrade *upgrade;     /* under way; null: none */
-    struct state *replaced;          /* an old state, freed piece by piece; null: none */
+    uint64_t hash_before_upgrade;
+    struct state *replaced; /* an old state, freed piece by piece; null: none */
     enum fsm_mode mode;
     bool loaded;
     struct machine_entry entry; /* being applied, or applied last */
@@ -47,14 +48,14 @@ struct fsm {
     struct fsm_handle *handles;
     uint32_t handle_count;
     size_t handle_capacity;
-    uint64_t timer, due_ms;      /* of the timer whose command runs; 0: none */
-    struct buffer fired;         /* that timer */
-    uint64_t reads;              /* of values in the state, since the last batch began */
-    bool saw_time;               /* ctx.time was read since the last query began */
-    struct buffer path, carried; /* fsm_expiry.c */
-    struct state_table *aside;   /* the same; null: empty */
+    uint64_t timer, due_ms;       /* of the timer whose command runs; 0: none */
+    struct buffer fired;          /* that timer */
+    uint64_t reads;               /* of values in the state, since the last batch began */
+    bool saw_time;                /* ctx.time was read since the last query began */
+    struct buffer path, carried;  /* fsm_expiry.c */
+    struct state_table *detached; /* the same; null: empty */
     /* References in the registry; 0: none. */
-    int handle_anchors, handle_metatable, context, commands, queries, arguments, migrate, modules;
+    int handle_anchors, handle_metatable, context, commands, queries, migrate, modules;
     int lua51_slots[11]; /* enum lua51_slot */
     int64_t version;     /* of the app; 0: it has none */
     void (*log)(void *context, const char *text);
@@ -63,7 +64,7 @@ struct fsm {
 
 static inline struct fsm *fsm_of(lua_State *L)
 {
-    return *(struct fsm **)lua_getextraspace(L);
+    return (struct fsm *)budget_of(L);
 }
 
 /* The arguments and the result of the function in a protected call, which gets this as a light userdata. */
@@ -84,7 +85,6 @@ struct fsm_call {
  * stack, for fsm_failure_text. Otherwise returns call->code. */
 enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call *call, enum fsm_mode mode);
 enum error_code fsm_run_ended(struct fsm *fsm, int status);            /* the second part of fsm_run, after the call */
-struct fsm *fsm_new_like(const struct fsm *fsm);                       /* a new one with the same log and limits */
 void fsm_set_limits(struct fsm *fsm, const struct settings *settings); /* the budget of commands from now on */
 #define RECORDS_UNPACKED 64 /* for state_pack: a record that every command changes is seldom packed */
 /* One command in its own transaction. `before`: as for fsm_is_full. */
@@ -94,8 +94,7 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before); /* the
 enum error_code fsm_call_query(struct fsm_call *call);
 void fsm_encode_plain(lua_State *L, int at, struct buffer *out); /* raises */
 void fsm_push_context(lua_State *L);                             /* ctx, for init and migrate */
-bool fsm_push_arguments(lua_State *L, struct slice bytes);
-void fsm_reset(struct fsm *fsm); /* a new VM and an empty state, with the same limits */
+void fsm_reset(struct fsm *fsm);                                 /* a new VM and an empty state, with the same limits */
 enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
                          const struct slice *config, struct error *error);
 
@@ -107,25 +106,22 @@ int fsm_publish(lua_State *L);
 void fsm_end_published(struct fsm *fsm, bool committed);
 
 /* ---- fsm_snapshot.c ---- */
-enum error_code fsm_restore_begin(void *context, const struct machine_entry *entry, struct slice bundle,
-                                  struct error *error);
 void fsm_machine_snapshots(struct machine *machine); /* fills its part of the table */
-void fsm_restore_abandon(struct fsm *fsm);
 
 /* ---- fsm_upgrade.c ---- */
 void fsm_machine_upgrade(struct machine *machine); /* fills its part of the table */
 void fsm_upgrade_abandon(void *context);
-uint64_t fsm_upgrade_hash(const struct fsm *fsm); /* the state's hash before the upgrade that is under way */
 
 /* ---- fsm_load.c ---- */
 int fsm_load_app(lua_State *L);
 void fsm_clear_names(struct fsm *fsm); /* no app: no commands, queries or types */
 
 /* ---- fsm_arguments.c ---- */
-#define FSM_NO_ARGUMENTS "the arguments are nested too deep, or a key is no string or integer"
 void fsm_take_arguments(lua_State *L, int module); /* `module`: the table that fsm.lua returns */
-/* Pushes the arguments for the command or query named at `name`. Returns null; or what is wrong, on the stack. */
-const char *fsm_push_declared_arguments(lua_State *L, int name, struct slice bytes);
+/* Pushes one msgpack value as arguments; nothing and nil become an empty table. false: Lua cannot hold the value. */
+bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls);
+/* Pushes the arguments of a command or query, as its declaration wants them. Returns null, or what is wrong. */
+const char *fsm_push_declared_arguments(lua_State *L, const char *name, struct slice bytes);
 
 /* ---- fsm_failure.c ---- */
 #define FSM_MESSAGE_MAX 4096 /* bytes of an error's text in a reply */

@@ -4,38 +4,14 @@
  */
 #include "script/fsm/internal.h"
 
-#include "base/types/batch.h"
 #include "base/suggest.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
 #include "script/values.h"
 
 #include <assert.h>
-#include <stdlib.h>
-#include <string.h>
 
 /* ---- names, kept as the bytes that fsm_names gives ---- */
-
-static int compare_names(const void *a, const void *b)
-{
-    return slice_compare(*(const struct slice *)a, *(const struct slice *)b);
-}
-
-static void write_names(struct fsm *fsm, int functions)
-{
-    lua_State *L = fsm->L;
-    uint32_t count = 0;
-    lua_rawgeti(L, LUA_REGISTRYINDEX, functions);
-    int table = lua_gettop(L);
-    for (lua_pushnil(L); lua_next(L, table); lua_pop(L, 1)) count++;
-    struct slice *names = lua_newuserdatauv(L, (count + 1u) * sizeof *names, 0);
-    count = 0;
-    for (lua_pushnil(L); lua_next(L, table); lua_pop(L, 1)) names[count++] = value_text(L, -2);
-    if (count > 0) qsort(names, count, sizeof *names, compare_names);
-    mp_write_array(&fsm->names, count);
-    for (uint32_t i = 0; i < count; i++) mp_write_string(&fsm->names, names[i]);
-    lua_settop(L, table - 1);
-}
 
 static bool has(const struct fsm *fsm, size_t list_at, struct slice name)
 {
@@ -84,62 +60,76 @@ void fsm_clear_names(struct fsm *fsm)
 
 /* ---- the table that fsm.lua returns ---- */
 
-/* Nothing would read a mistyped field. Other fields may be the app's own. Reports the same one on every node. */
-static void refuse_mistyped(lua_State *L, int module, const char *name, int type)
+static const struct field {
+    const char *name;
+    int type;
+    const char *wanted; /* null: the code that reads the field checks its type */
+} fields[] = {
+    {"arguments", LUA_TTABLE, NULL},
+    {"commands", LUA_TTABLE, "a table of functions"},
+    {"init", LUA_TFUNCTION, "a function"},
+    {"migrate", LUA_TFUNCTION, "a function"},
+    {"queries", LUA_TTABLE, "a table of functions"},
+    {"redis", LUA_TTABLE, "a table"},
+    {"version", LUA_TNUMBER, "an integer"},
+};
+
+/* Raises if the module has a key that looks like a typo for this field, because nothing would read it. Other keys may
+ * be the app's own. Of several typos it names the first in sorted order, so that all nodes agree. */
+static void refuse_mistyped(lua_State *L, int module, const struct field *field)
 {
     const char *first = NULL;
-    bool absent = lua_getfield(L, module, name) == LUA_TNIL;
-    for (lua_pushnil(L); absent && lua_next(L, module); lua_pop(L, 1)) {
-        if (lua_type(L, -1) != type || lua_type(L, -2) != LUA_TSTRING || lua_rawlen(L, -2) >= SUGGEST_NAME_MAX)
-            continue;
-        const char *field = lua_tostring(L, -2);
-        if (suggest_distance(field, name) <= strlen(name) / 3 && (!first || strcmp(field, first) < 0)) first = field;
+    for (lua_pushnil(L); lua_next(L, module); lua_pop(L, 1)) {
+        const char *key = lua_type(L, -2) == LUA_TSTRING ? lua_tostring(L, -2) : NULL;
+        if (!key || lua_type(L, -1) != field->type || lua_rawlen(L, -2) >= SUGGEST_NAME_MAX) continue;
+        if (suggest_distance(key, field->name) > strlen(field->name) / 3) continue;
+        if (!first || strcmp(key, first) < 0) first = key;
     }
-    if (first) luaL_error(L, "fsm.lua: nothing reads `%s`: write `%s`, or make it a local", first, name);
-    lua_settop(L, module);
+    if (first) luaL_error(L, "fsm.lua: nothing reads `%s`: write `%s`, or make it a local", first, field->name);
 }
 
-/* Roles that are declared here would protect nothing. */
+/* Raises for a field of api.lua. Access rules that are declared in fsm.lua would protect nothing. */
 static void refuse_misplaced(lua_State *L, int module, const char *name, int type)
 {
     if (lua_getfield(L, module, name) == type)
         luaL_error(L, "fsm.lua: nothing reads `%s`: move it to the table that api.lua returns", name);
-    lua_settop(L, module);
+    lua_pop(L, 1);
 }
 
-static void take_version(lua_State *L, int module)
+/* Checks the module's fields, and pushes a private table of them. Returns its index. */
+static int push_fields(lua_State *L, int module)
 {
-    struct fsm *fsm = fsm_of(L);
-    if (lua_getfield(L, module, "version") != LUA_TNIL && !lua_isinteger(L, -1))
-        luaL_error(L, "fsm.lua: `version` must be an integer, it is a %s", luaL_typename(L, -1));
-    fsm->version = lua_tointeger(L, -1);
-    int type = lua_getfield(L, module, "migrate");
-    if (type != LUA_TNIL && type != LUA_TFUNCTION)
-        luaL_error(L, "fsm.lua: `migrate` must be a function, it is a %s", luaL_typename(L, -1));
-    fsm->migrate = type == LUA_TNIL ? 0 : luaL_ref(L, LUA_REGISTRYINDEX);
-    lua_settop(L, module);
+    refuse_misplaced(L, module, "access", LUA_TTABLE);
+    refuse_misplaced(L, module, "generic", LUA_TBOOLEAN);
+    lua_newtable(L);
+    for (const struct field *field = fields; field < fields + sizeof fields / sizeof *fields; field++) {
+        int type = lua_getfield(L, module, field->name);
+        if (type == LUA_TNIL)
+            refuse_mistyped(L, module, field);
+        else if (field->wanted && (type != field->type || (type == LUA_TNUMBER && !lua_isinteger(L, -1))))
+            luaL_error(L, "fsm.lua: `%s` must be %s, it is a %s", field->name, field->wanted, lua_typename(L, type));
+        lua_setfield(L, -2, field->name);
+    }
+    return lua_gettop(L);
 }
 
-/* Copies the functions of module[name] into a private table: later changes by the script have no effect. */
+/* Copies the commands or the queries into a private table, and appends their sorted names to fsm->names. Returns the
+ * registry's reference to that table. */
 static int take_functions(lua_State *L, int module, const char *name)
 {
+    struct buffer *names = &fsm_of(L)->names;
     lua_newtable(L);
     int taken = lua_gettop(L);
-    int type = lua_getfield(L, module, name);
-    if (type == LUA_TNIL) {
-        lua_settop(L, taken);
-        return luaL_ref(L, LUA_REGISTRYINDEX);
-    }
-    if (type != LUA_TTABLE)
-        luaL_error(L, "fsm.lua: `%s` must be a table of functions, it is a %s", name, luaL_typename(L, -1));
-    lua_pushnil(L);
-    while (lua_next(L, taken + 1)) {
+    bool exists = lua_getfield(L, module, name) != LUA_TNIL;
+    for (lua_pushnil(L); exists && lua_next(L, taken + 1); lua_rawset(L, taken)) {
         if (lua_type(L, -2) != LUA_TSTRING || lua_type(L, -1) != LUA_TFUNCTION)
             luaL_error(L, "fsm.lua: `%s` must hold functions by name and nothing else", name);
         lua_pushvalue(L, -2);
         lua_insert(L, -2);
-        lua_rawset(L, taken);
     }
+    mp_write_array(names, (uint32_t)sandbox_push_keys(L, taken));
+    for (lua_Integer i = 1; lua_rawgeti(L, -1, i) != LUA_TNIL; i++, lua_pop(L, 1))
+        mp_write_string(names, value_text(L, -1));
     lua_settop(L, taken);
     return luaL_ref(L, LUA_REGISTRYINDEX);
 }
@@ -166,10 +156,8 @@ static void freeze(lua_State *L, int module)
 static void make_first_state(lua_State *L, int module, struct slice config)
 {
     struct fsm *fsm = fsm_of(L);
-    int type = lua_getfield(L, module, "init");
-    if (type == LUA_TNIL) return;
-    if (type != LUA_TFUNCTION) luaL_error(L, "fsm.lua: `init` must be a function, it is a %s", luaL_typename(L, -1));
-    if (!fsm_push_arguments(L, config)) luaL_error(L, "the config is no plain data");
+    if (lua_getfield(L, module, "init") == LUA_TNIL) return;
+    if (!fsm_push_arguments(L, config, false)) luaL_error(L, "the config is not plain data");
     fsm_push_context(L);
     lua_call(L, 2, 1);
     if (!lua_istable(L, -1))
@@ -188,27 +176,19 @@ int fsm_load_app(lua_State *L)
     int module = lua_gettop(L);
     bool has_commands = lua_istable(L, module) && lua_getfield(L, module, "commands") != LUA_TNIL;
     if (!has_commands) return luaL_error(L, "fsm.lua must return a table with `commands`");
-    lua_settop(L, module);
-    refuse_mistyped(L, module, "arguments", LUA_TTABLE);
-    refuse_mistyped(L, module, "init", LUA_TFUNCTION);
-    refuse_mistyped(L, module, "migrate", LUA_TFUNCTION);
-    refuse_mistyped(L, module, "queries", LUA_TTABLE);
-    refuse_mistyped(L, module, "redis", LUA_TTABLE);
-    refuse_mistyped(L, module, "version", LUA_TNUMBER);
-    refuse_misplaced(L, module, "access", LUA_TTABLE);
-    refuse_misplaced(L, module, "generic", LUA_TBOOLEAN);
-    take_version(L, module);
-    fsm->commands = take_functions(L, module, "commands");
-    fsm->queries = take_functions(L, module, "queries");
+    int checked = push_fields(L, module);
     buffer_clear(&fsm->names);
     struct mp_map map = mp_map_begin(&fsm->names);
     fsm->commands_at = mp_put(&map, "commands")->size;
-    write_names(fsm, fsm->commands);
+    fsm->commands = take_functions(L, checked, "commands");
     fsm->queries_at = mp_put(&map, "queries")->size;
-    write_names(fsm, fsm->queries);
-    fsm_take_arguments(L, module);
-    fsm_take_redis(L, module);
+    fsm->queries = take_functions(L, checked, "queries");
+    fsm_take_arguments(L, checked);
+    fsm_take_redis(L, checked);
+    lua_getfield(L, checked, "version");
+    fsm->version = lua_tointeger(L, -1);
+    fsm->migrate = lua_getfield(L, checked, "migrate") == LUA_TNIL ? 0 : luaL_ref(L, LUA_REGISTRYINDEX);
     freeze(L, module);
-    if (call->config) make_first_state(L, module, *call->config);
+    if (call->config) make_first_state(L, checked, *call->config);
     return 0;
 }

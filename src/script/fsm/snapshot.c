@@ -37,8 +37,8 @@ static void snapshot_end(void *context)
 
 /* Loads without limits: the app did load once, and if the limits have become smaller since, the restored node would
  * stop while the others continue. */
-enum error_code fsm_restore_begin(void *context, const struct machine_entry *entry, struct slice bundle,
-                                  struct error *error)
+static enum error_code restore_begin(void *context, const struct machine_entry *entry, struct slice bundle,
+                                     struct error *error)
 {
     struct fsm *fsm = context;
     fsm_upgrade_abandon(fsm);
@@ -64,16 +64,11 @@ static enum error_code restore_finish(void *context, const struct machine_entry 
 {
     struct fsm *fsm = context;
     enum error_code code = state_restore_finish(fsm->restore, hash, fsm->state, error);
-    fsm_restore_abandon(fsm);
+    state_restore_free(fsm->restore);
+    fsm->restore = NULL;
     fsm->entry = *entry;
     if (fsm->subscriber) fsm->subscriber->skipped(fsm->subscriber->context);
     return code;
-}
-
-void fsm_restore_abandon(struct fsm *fsm)
-{
-    state_restore_free(fsm->restore);
-    fsm->restore = NULL;
 }
 
 /* ---- another app and state in place of these ---- */
@@ -190,7 +185,7 @@ void fsm_machine_snapshots(struct machine *machine)
     machine->snapshot_step = snapshot_step;
     machine->snapshot_sum = snapshot_sum;
     machine->snapshot_end = snapshot_end;
-    machine->restore_begin = fsm_restore_begin;
+    machine->restore_begin = restore_begin;
     machine->restore_feed = restore_feed;
     machine->restore_finish = restore_finish;
     machine->stage_begin = stage_begin;

@@ -86,8 +86,8 @@ static void copy_value(lua_State *L, int at, int depth)
     }
     check_depth(L, depth);
     sandbox_push_table_like(L, at);
-    enum value_tag mark = value_tag_of(L, at);
-    if (mark != VALUE_UNTAGGED && mark != VALUE_METATABLE) value_set_tag(L, -1, mark);
+    enum value_tag tag = value_tag_of(L, at);
+    if (tag != VALUE_UNTAGGED && tag != VALUE_METATABLE) value_set_tag(L, -1, tag);
     int copy = lua_gettop(L);
     for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
         budget_charge(L, 4);

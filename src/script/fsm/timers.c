@@ -29,18 +29,18 @@
 
 struct state_table *timers_part(const struct fsm *fsm, enum timers_part part)
 {
-    const struct state_table *annex = state_system_root(fsm->state);
-    return annex ? state_get_table(annex, state_key_integer(part)) : NULL;
+    const struct state_table *root = state_system_root(fsm->state);
+    return root ? state_get_table(root, state_key_integer(part)) : NULL;
 }
 
 void timers_prepare(struct fsm *fsm)
 {
     if (state_system_root(fsm->state)) return;
-    struct state_table *annex = state_build(false);
+    struct state_table *root = state_build(false);
     for (int part = PART_QUEUE; part < PART_LAST_ID; part++)
-        state_put(NULL, annex, state_key_integer(part), state_of_table(state_build(true)));
-    state_put(NULL, annex, state_key_integer(PART_LAST_ID), state_integer(0));
-    state_put_system_root(fsm->state, annex);
+        state_put(NULL, root, state_key_integer(part), state_of_table(state_build(true)));
+    state_put(NULL, root, state_key_integer(PART_LAST_ID), state_integer(0));
+    state_put_system_root(fsm->state, root);
 }
 
 static uint64_t get_sorted(const uint8_t *at)
@@ -185,7 +185,8 @@ int timers_context_field(lua_State *L, const char *name)
 
 /* Moves a timer from the queue to fsm->fired. A periodic timer is set again for its first time after now_ms, unless
  * that is MACHINE_NEVER. */
-static void spend(struct fsm *fsm, struct slice key, struct slice value, uint64_t now_ms, struct machine_timer *timer)
+static void take_timer(struct fsm *fsm, struct slice key, struct slice value, uint64_t now_ms,
+                       struct machine_timer *timer)
 {
     uint64_t period_ms = get_sorted(value.data + 8);
     uint32_t count;
@@ -206,7 +207,7 @@ static void spend(struct fsm *fsm, struct slice key, struct slice value, uint64_
 
 /* A full state is not the timer's fault, and no client would repeat its command. So the timer in fsm->fired is set
  * again, unless it is periodic. It waits as long as it is late, which doubles the pauses. */
-static void await_room(struct fsm *fsm, const struct machine_timer *timer, uint64_t now_ms)
+static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint64_t now_ms)
 {
     if (get_sorted(fsm->fired.data + 8) != 0) return;
     uint64_t pause_ms = now_ms - timer->due_ms;
@@ -229,7 +230,7 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
     if (timer->due_ms == MACHINE_NEVER) return ERROR_OK;
     state_begin(fsm->state);
     if (value.type == STATE_STRING)
-        spend(fsm, key.string, value.string, skip ? MACHINE_NEVER : entry->time_ms, timer);
+        take_timer(fsm, key.string, value.string, skip ? MACHINE_NEVER : entry->time_ms, timer);
     else
         expiry_fire(fsm, slice_of(key.string.data + 9, key.string.size - 9));
     state_commit(fsm->state);
@@ -252,7 +253,7 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
     enum error_code code = fsm_apply(fsm, &own, timer->body, bytes, reply);
     fsm->timer = 0;
     fsm->entry = last;
-    if (code == ERROR_STATE_FULL) await_room(fsm, timer, entry->time_ms);
+    if (code == ERROR_STATE_FULL) retry_later(fsm, timer, entry->time_ms);
     return code;
 }
 

@@ -26,7 +26,7 @@ struct fsm_upgrade {
     lua_State *main, *coroutine; /* of `next`; coroutine is null if migrate does not run */
     struct state *own;           /* next's own state while it borrows the current one */
     int64_t from_version;
-    uint64_t hash, bytes; /* of the state before the upgrade */
+    uint64_t bytes; /* of the state before the upgrade */
 };
 
 /* ---- in the coroutine: 1 is the upgrade, 2 the message handler ---- */
@@ -101,7 +101,7 @@ static enum error_code begin_migrate(struct fsm *fsm, struct error *error)
 }
 
 /* Returns the borrowed state, and gives the new code the limits of commands. */
-static void give_back(struct fsm_upgrade *upgrade)
+static void return_state(struct fsm_upgrade *upgrade)
 {
     struct budget *budget = &upgrade->next->budget;
     upgrade->next->state = upgrade->own;
@@ -120,18 +120,15 @@ static enum error_code end_migrate(struct fsm_upgrade *upgrade, int status, stru
     lua_settop(next->L, 0);
     if (status != LUA_OK) lua_xmove(upgrade->coroutine, next->L, 1);
     enum error_code code = fsm_run_ended(next, status);
-    if (code == ERROR_OK && fsm_is_full(next, upgrade->bytes)) {
-        code = error_set(error, ERROR_SCRIPT, "migrate from version %" PRId64 ": %s", upgrade->from_version,
-                         fsm_full_text(next, text));
-        state_rollback(next->state);
-    } else if (code == ERROR_OK) {
+    if (code == ERROR_OK && !fsm_is_full(next, upgrade->bytes)) {
         state_commit(next->state);
     } else {
+        const char *reason = code == ERROR_OK ? fsm_full_text(next, text) : fsm_failure_text(next, text);
         state_rollback(next->state);
         code = error_set(error, code == ERROR_INTERNAL ? code : ERROR_SCRIPT, "migrate from version %" PRId64 ": %s",
-                         upgrade->from_version, fsm_failure_text(next, text));
+                         upgrade->from_version, reason);
     }
-    give_back(upgrade);
+    return_state(upgrade);
     return code;
 }
 
@@ -168,6 +165,7 @@ static void take_vm(struct fsm *fsm, const struct fsm *from)
     fsm->snapshot = before.snapshot;
     fsm->restore = before.restore;
     fsm->stage = before.stage;
+    fsm->stage_bytes_max = before.stage_bytes_max;
     fsm->replaced = before.replaced;
     fsm->upgrade = before.upgrade;
     fsm->subscriber = before.subscriber;
@@ -175,24 +173,18 @@ static void take_vm(struct fsm *fsm, const struct fsm *from)
     lua_setallocf(fsm->L, budget_allocate, &fsm->budget);
 }
 
-static void change_places(struct fsm *fsm, struct fsm *next)
-{
-    const struct fsm old = *fsm;
-    take_vm(fsm, next);
-    take_vm(next, &old);
-}
-
 /* ---- an upgrade, step by step ---- */
 
 /* Loads the new code without its init. Only the first load may write to the log. */
-static enum error_code load_beside(const struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
+static enum error_code load_new_vm(const struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
                                    struct fsm **loaded, struct error *error)
 {
-    struct fsm *beside = *loaded = fsm_new_like(fsm);
+    struct fsm *vm = *loaded = fsm_new(&fsm->settings, fsm->log, fsm->log_context);
+    vm->budget.fail_in = fsm->budget.fail_in;
     bool again = loaded == &fsm->upgrade->fresh;
-    if (again) beside->log = NULL;
-    enum error_code code = fsm_load(beside, entry, bundle, NULL, error);
-    beside->log = fsm->log;
+    if (again) vm->log = NULL;
+    enum error_code code = fsm_load(vm, entry, bundle, NULL, error);
+    vm->log = fsm->log;
     return code;
 }
 
@@ -213,12 +205,12 @@ static enum error_code upgrade_begin(void *context, const struct machine_entry *
     struct fsm *fsm = context;
     assert(fsm->loaded && !fsm->upgrade);
     struct fsm_upgrade *upgrade = fsm->upgrade = memory_zero(1, sizeof *upgrade);
-    enum error_code code = load_beside(fsm, entry, bundle, &upgrade->next, error);
+    enum error_code code = load_new_vm(fsm, entry, bundle, &upgrade->next, error);
     struct fsm *next = upgrade->next;
     upgrade->call.fsm = next;
     upgrade->main = next->L;
     upgrade->from_version = fsm->version;
-    upgrade->hash = state_hash(fsm->state);
+    fsm->hash_before_upgrade = state_hash(fsm->state);
     upgrade->bytes = state_bytes(fsm->state);
     *versions = (struct machine_versions){.from = fsm->version, .to = next->version};
     if (code == ERROR_OK && next->migrate == 0 && next->version < fsm->version) {
@@ -228,7 +220,7 @@ static enum error_code upgrade_begin(void *context, const struct machine_entry *
                          next->version, fsm->version);
     }
     if (code == ERROR_OK && next->migrate != 0 && next->version != fsm->version) {
-        code = load_beside(fsm, entry, bundle, &upgrade->fresh, error);
+        code = load_new_vm(fsm, entry, bundle, &upgrade->fresh, error);
         if (code == ERROR_OK) code = begin_migrate(fsm, error);
     }
     if (code != ERROR_OK) fail(fsm, code);
@@ -252,7 +244,9 @@ static enum error_code upgrade_step(void *context, uint64_t work_max, bool *more
         upgrade->next = upgrade->fresh;
         upgrade->fresh = NULL;
     }
-    change_places(fsm, upgrade->next);
+    const struct fsm old = *fsm;
+    take_vm(fsm, upgrade->next);
+    take_vm(upgrade->next, &old);
     fsm_upgrade_abandon(fsm); /* `next` is the old VM now */
     return code;
 }
@@ -265,17 +259,12 @@ void fsm_upgrade_abandon(void *context)
     if (upgrade->own) {
         fsm_end_handles(upgrade->next);
         state_rollback(upgrade->next->state);
-        give_back(upgrade);
+        return_state(upgrade);
     }
     fsm_free(upgrade->next);
     fsm_free(upgrade->fresh);
     memory_free(upgrade);
     fsm->upgrade = NULL;
-}
-
-uint64_t fsm_upgrade_hash(const struct fsm *fsm)
-{
-    return fsm->upgrade->hash;
 }
 
 void fsm_machine_upgrade(struct machine *machine)

@@ -47,9 +47,7 @@ struct sort_key {
 /* The walk of the table at `table` has stopped at a place that differs between nodes, so all keys are charged. */
 static void refuse_key(lua_State *L, int table)
 {
-    uint64_t count = 0;
-    for (lua_pushnil(L); lua_next(L, table); lua_pop(L, 1)) count++;
-    budget_charge(L, 4 * count);
+    budget_charge(L, 4 * (uint64_t)value_count_keys(L, table));
     luaL_error(L, "the keys of this table have no order that is the same on every node: "
                   "only numbers, strings and booleans have one");
 }
@@ -94,41 +92,15 @@ static int compare_keys(const void *left, const void *right)
     return a->boolean - b->boolean;
 }
 
-/* Pushes a list of the keys of the table at `at`. true: it is already in order. That differs between processes, so
- * every table whose keys are not 1..n pays for sorting. */
-static bool list_keys(lua_State *L, int at, lua_Integer *count)
-{
-    struct sort_key last = {.kind = SORT_NUMBER}, key = last;
-    bool sorted = true;
-    uint64_t highest = 0;
-    lua_newtable(L);
-    int list = lua_gettop(L);
-    *count = 0;
-    lua_pushnil(L);
-    while (lua_next(L, at)) {
-        lua_pop(L, 1);
-        if (!to_sort_key(L, -1, &key)) refuse_key(L, at);
-        if (*count > 0 && compare_keys(&last, &key) > 0) sorted = false;
-        last = key;
-        uint64_t place = key.kind == SORT_NUMBER && key.integer > 0 ? (uint64_t)key.integer : UINT64_MAX;
-        if (place > highest) highest = place;
-        lua_pushvalue(L, -1);
-        lua_rawseti(L, list, ++*count);
-    }
-    budget_charge(L, (uint64_t)*count * (highest > (uint64_t)*count ? 12 : 4));
-    return sorted;
-}
-
-/* Sorts the list on top. */
+/* Replaces the list of keys on top by a sorted one. */
 static void sort_list(lua_State *L, lua_Integer count)
 {
     int list = lua_gettop(L);
     struct sort_key *keys = lua_newuserdatauv(L, (size_t)count * sizeof *keys, 0);
-    for (lua_Integer i = 0; i < count; i++) {
+    for (lua_Integer i = 0; i < count; i++, lua_pop(L, 1)) {
         lua_rawgeti(L, list, i + 1);
         to_sort_key(L, -1, &keys[i]);
         keys[i].at = (uint32_t)i + 1;
-        lua_pop(L, 1);
     }
     qsort(keys, (size_t)count, sizeof *keys, compare_keys);
     lua_createtable(L, count < INT32_MAX ? (int)count : 0, 0);
@@ -140,10 +112,25 @@ static void sort_list(lua_State *L, lua_Integer count)
     lua_settop(L, list);
 }
 
+/* Whether Lua yields the keys in order differs between processes. So every table whose keys are not 1..n pays for
+ * sorting, needed or not. */
 lua_Integer sandbox_push_keys(lua_State *L, int at)
 {
-    lua_Integer count;
-    if (!list_keys(L, at, &count)) sort_list(L, count);
+    struct sort_key last = {.kind = SORT_NUMBER}, key = last;
+    bool sorted = true;
+    uint64_t highest = 0;
+    lua_Integer count = 0;
+    lua_newtable(L);
+    for (lua_pushnil(L); lua_next(L, at); lua_rawseti(L, -3, ++count)) {
+        lua_copy(L, -2, -1);
+        if (!to_sort_key(L, -1, &key)) refuse_key(L, at);
+        if (count > 0 && compare_keys(&last, &key) > 0) sorted = false;
+        last = key;
+        uint64_t index = key.kind == SORT_NUMBER && key.integer > 0 ? (uint64_t)key.integer : UINT64_MAX;
+        if (index > highest) highest = index;
+    }
+    budget_charge(L, (uint64_t)count * (highest > (uint64_t)count ? 12 : 4));
+    if (!sorted) sort_list(L, count);
     return count;
 }
 
@@ -197,7 +184,7 @@ int sandbox_next(lua_State *L)
     lua_settop(L, 2);
     if (sandbox_is_handle(L, 1)) return budget_of(L)->handles->next(L);
     luaL_checktype(L, 1, LUA_TTABLE);
-    struct sort_key least = {.kind = SORT_NUMBER}, key = least, last = least;
+    struct sort_key smallest = {.kind = SORT_NUMBER}, key = smallest, last = smallest;
     bool has_last = !lua_isnil(L, 2), found = false;
     uint64_t count = 0;
     if (has_last && !to_sort_key(L, 2, &last)) refuse_key(L, 1);
@@ -207,11 +194,10 @@ int sandbox_next(lua_State *L)
         lua_pop(L, 1);
         if (!to_sort_key(L, -1, &key)) refuse_key(L, 1);
         if (has_last && compare_keys(&key, &last) <= 0) continue;
-        if (found && compare_keys(&key, &least) > 0) continue;
+        if (found && compare_keys(&key, &smallest) > 0) continue;
         found = true;
-        least = key;
-        lua_pushvalue(L, -1);
-        lua_replace(L, 3);
+        smallest = key;
+        lua_copy(L, -1, 3);
     }
     budget_charge(L, count);
     if (!found) return 1;
@@ -246,13 +232,11 @@ int sandbox_tostring(lua_State *L)
         numbers_prepare_text(L, -1);
         return 1;
     }
-    if (type == LUA_TNUMBER && lua_tonumber(L, 1) != lua_tonumber(L, 1)) {
-        lua_pushliteral(L, "nan");
-    } else if (type == LUA_TNIL || type == LUA_TBOOLEAN || type == LUA_TNUMBER || type == LUA_TSTRING) {
+    numbers_prepare_text(L, 1);
+    if (type == LUA_TNIL || type == LUA_TBOOLEAN || type == LUA_TNUMBER || type == LUA_TSTRING)
         luaL_tolstring(L, 1, NULL);
-    } else {
+    else
         lua_pushstring(L, type_name(L, 1));
-    }
     return 1;
 }
 
@@ -334,22 +318,28 @@ static int base_getmetatable(lua_State *L)
 
 /* ---- protected calls ---- */
 
-static int base_pcall(lua_State *L)
+/* Calls the function at `at`, which follows a true, with the values after it. Returns the results of pcall. */
+static int call_protected(lua_State *L, int at, int handler)
 {
-    luaL_checkany(L, 1);
-    lua_pushboolean(L, true);
-    lua_insert(L, 1);
-    int status = lua_pcall(L, lua_gettop(L) - 2, LUA_MULTRET, 0);
+    int status = lua_pcall(L, lua_gettop(L) - at, LUA_MULTRET, handler);
     budget_rethrow(L, status);
-    if (status == LUA_OK) return lua_gettop(L);
+    if (status == LUA_OK) return lua_gettop(L) - at + 2;
     lua_pushboolean(L, false);
     lua_insert(L, -2);
     return 2;
 }
 
+static int base_pcall(lua_State *L)
+{
+    luaL_checkany(L, 1);
+    lua_pushboolean(L, true);
+    lua_insert(L, 1);
+    return call_protected(L, 2, 0);
+}
+
 /* Calls the script's handler (the upvalue), but not after the budget is spent: errors of the count hook are handled
  * while hooks are off, and nothing could end an endless handler. */
-static int handle(lua_State *L)
+static int call_handler(lua_State *L)
 {
     if (budget_of(L)->stop != BUDGET_RUNS) return 1;
     lua_pushvalue(L, lua_upvalueindex(1));
@@ -362,18 +352,12 @@ static int base_xpcall(lua_State *L)
 {
     luaL_checktype(L, 2, LUA_TFUNCTION);
     lua_pushvalue(L, 2);
-    lua_pushcclosure(L, handle, 1);
+    lua_pushcclosure(L, call_handler, 1);
     lua_replace(L, 2);
     lua_pushboolean(L, true);
     lua_pushvalue(L, 1);
     lua_rotate(L, 3, 2);
-    /* 1 function, 2 handler, 3 true, 4 function, arguments */
-    int status = lua_pcall(L, lua_gettop(L) - 4, LUA_MULTRET, 2);
-    budget_rethrow(L, status);
-    if (status == LUA_OK) return lua_gettop(L) - 2;
-    lua_pushboolean(L, false);
-    lua_insert(L, -2);
-    return 2;
+    return call_protected(L, 4, 2);
 }
 
 /* ---- code ---- */

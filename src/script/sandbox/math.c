@@ -2,7 +2,6 @@
 #include "script/sandbox/math.h"
 
 #include <float.h>
-#include <lauxlib.h>
 #include <math.h>
 #include <mpfr.h>
 #include <stdio.h>
@@ -125,99 +124,63 @@ static double logarithm(double x, double base)
     }
 }
 
-/* The second argument of `two` is 1 by default, as in math.atan. */
-static int call(lua_State *L, unary *one, binary *two)
-{
-    double x = luaL_checknumber(L, 1), y = two ? luaL_optnumber(L, 2, 1) : 0;
-    budget_charge(L, STEPS_PER_CALL);
-    if (budget_of(L)->lua51) budget_charge(L, lua_rawlen(L, 1) + (two ? lua_rawlen(L, 2) : 0)); /* of strings */
-    lua_pushnumber(L, rounded(one, two, x, y));
-    return 1;
-}
+struct function {
+    const char *name;
+    unary *one;
+    binary *two; /* Its second argument is 1 by default, as in math.atan. */
+};
 
-static int math_sin(lua_State *L)
+/* The upvalue is a struct function. */
+static int call(lua_State *L)
 {
-    return call(L, mpfr_sin, NULL);
-}
-static int math_cos(lua_State *L)
-{
-    return call(L, mpfr_cos, NULL);
-}
-static int math_tan(lua_State *L)
-{
-    return call(L, mpfr_tan, NULL);
-}
-static int math_asin(lua_State *L)
-{
-    return call(L, mpfr_asin, NULL);
-}
-static int math_acos(lua_State *L)
-{
-    return call(L, mpfr_acos, NULL);
-}
-static int math_atan(lua_State *L)
-{
-    return call(L, NULL, mpfr_atan2);
-}
-static int math_exp(lua_State *L)
-{
-    return call(L, mpfr_exp, NULL);
+    const struct function *function = lua_touserdata(L, lua_upvalueindex(1));
+    double x = luaL_checknumber(L, 1), y = function->two ? luaL_optnumber(L, 2, 1) : 0;
+    budget_charge(L, STEPS_PER_CALL);
+    if (budget_of(L)->lua51) budget_charge(L, lua_rawlen(L, 1) + (function->two ? lua_rawlen(L, 2) : 0)); /* strings */
+    lua_pushnumber(L, rounded(function->one, function->two, x, y));
+    return 1;
 }
 
 static int math_log(lua_State *L)
 {
-    if (lua_isnoneornil(L, 2)) return call(L, mpfr_log, NULL);
-    double x = luaL_checknumber(L, 1), base = luaL_checknumber(L, 2);
-    budget_charge(L, 2 * STEPS_PER_CALL);
-    lua_pushnumber(L, logarithm(x, base));
+    bool has_base = !lua_isnoneornil(L, 2);
+    double x = luaL_checknumber(L, 1), base = luaL_optnumber(L, 2, 0);
+    budget_charge(L, has_base ? 2 * STEPS_PER_CALL : STEPS_PER_CALL);
+    lua_pushnumber(L, has_base ? logarithm(x, base) : rounded(mpfr_log, NULL, x, 0));
     return 1;
+}
+
+static void add_functions(lua_State *L, const struct function *row)
+{
+    for (; row->name; row++) {
+        lua_pushlightuserdata(L, (void *)(uintptr_t)row);
+        lua_pushcclosure(L, call, 1);
+        lua_setfield(L, -2, row->name);
+    }
 }
 
 void numbers_functions(lua_State *L)
 {
-    static const luaL_Reg functions[] = {
-        {"sin", math_sin},   {"cos", math_cos}, {"tan", math_tan}, {"asin", math_asin}, {"acos", math_acos},
-        {"atan", math_atan}, {"exp", math_exp}, {"log", math_log}, {NULL, NULL},
+    static const struct function functions[] = {
+        {"sin", mpfr_sin, NULL},   {"cos", mpfr_cos, NULL},    {"tan", mpfr_tan, NULL}, {"asin", mpfr_asin, NULL},
+        {"acos", mpfr_acos, NULL}, {"atan", NULL, mpfr_atan2}, {"exp", mpfr_exp, NULL}, {NULL, NULL, NULL},
     };
-    luaL_setfuncs(L, functions, 0);
-}
-
-/* ---- Lua 5.1 ---- */
-
-static int math_atan1(lua_State *L)
-{
-    return call(L, mpfr_atan, NULL);
-}
-static int math_cosh(lua_State *L)
-{
-    return call(L, mpfr_cosh, NULL);
-}
-static int math_ln(lua_State *L)
-{
-    return call(L, mpfr_log, NULL);
-}
-static int math_log10(lua_State *L)
-{
-    return call(L, mpfr_log10, NULL);
-}
-static int math_sinh(lua_State *L)
-{
-    return call(L, mpfr_sinh, NULL);
-}
-static int math_tanh(lua_State *L)
-{
-    return call(L, mpfr_tanh, NULL);
+    add_functions(L, functions);
+    lua_pushcfunction(L, math_log);
+    lua_setfield(L, -2, "log");
 }
 
 void numbers_functions_51(lua_State *L)
 {
-    static const luaL_Reg functions[] = {
-        {"atan", math_atan1},  {"atan2", math_atan}, {"cosh", math_cosh}, {"log", math_ln},
-        {"log10", math_log10}, {"sinh", math_sinh},  {"tanh", math_tanh}, {NULL, NULL},
+    static const struct function functions[] = {
+        {"atan", mpfr_atan, NULL},   {"atan2", NULL, mpfr_atan2}, {"cosh", mpfr_cosh, NULL}, {"log", mpfr_log, NULL},
+        {"log10", mpfr_log10, NULL}, {"sinh", mpfr_sinh, NULL},   {"tanh", mpfr_tanh, NULL}, {NULL, NULL, NULL},
     };
     numbers_functions(L);
-    luaL_setfuncs(L, functions, 0);
+    add_functions(L, functions);
 }
+
+/* ---- numbers as text ---- */
 
 /* Most numbers of scripts are whole, and printf takes ten times as long for them. */
 size_t numbers_text_whole(char text[NUMBER_TEXT_MAX], bool negative, uint64_t whole)

@@ -1,13 +1,13 @@
 /*
  * The matcher: it backtracks over the pattern's text. An item is a character class with an optional repetition, or one
  * of the special forms: ( ) %b %f %1 and a final $. `match` walks the items in a loop and recurses only where there is
- * a choice. Classes are those of the "C" locale, whatever the process's locale is.
+ * a choice. Classes are those of the "C" locale, which fsm_new asserts.
  */
 #include "script/sandbox/pattern.h"
 
 #include "script/sandbox/budget.h"
 
-#include <lauxlib.h>
+#include <ctype.h>
 #include <string.h>
 
 #define DEPTH_MAX     200
@@ -65,44 +65,27 @@ int pattern_push_captures(struct pattern *pattern, const uint8_t *start, const u
 
 static void step(struct pattern *p)
 {
-    if (++p->steps < STEPS_AT_ONCE) return;
-    p->steps = 0;
-    budget_charge(p->L, STEPS_AT_ONCE);
+    if (++p->steps == STEPS_AT_ONCE) pattern_finish(p);
 }
 
 /* ---- classes of characters ---- */
 
-static bool within(int c, int first, int last)
-{
-    return first <= c && c <= last;
-}
-
-static bool is_digit(int c)
-{
-    return within(c, '0', '9');
-}
-
-static bool is_letter(int c)
-{
-    return within(c | 0x20, 'a', 'z');
-}
-
-/* Is c in the class %x, where x is `class`? % before a character that names no class stands for that character. */
+/* Is c in the class %x, where x is `class`? A % before a character that names no class stands for that character. */
 static bool in_class(int c, int class)
 {
-    bool small = (class & 0x20) != 0; /* %a is in the class, %A is not */
-    switch (class | 0x20) {
-    case 'a': return is_letter(c) == small;
-    case 'c': return (c < ' ' || c == 127) == small;
-    case 'd': return is_digit(c) == small;
-    case 'g': return within(c, '!', '~') == small;
-    case 'l': return within(c, 'a', 'z') == small;
-    case 'p': return (within(c, '!', '~') && !is_letter(c) && !is_digit(c)) == small;
-    case 's': return (c == ' ' || within(c, '\t', '\r')) == small;
-    case 'u': return within(c, 'A', 'Z') == small;
-    case 'w': return (is_letter(c) || is_digit(c)) == small;
-    case 'x': return (is_digit(c) || within(c | 0x20, 'a', 'f')) == small;
-    case 'z': return (c == 0) == small;
+    bool lower_case = islower(class); /* %A is the complement of %a. */
+    switch (tolower(class)) {
+    case 'a': return (bool)isalpha(c) == lower_case;
+    case 'c': return (bool)iscntrl(c) == lower_case;
+    case 'd': return (bool)isdigit(c) == lower_case;
+    case 'g': return (bool)isgraph(c) == lower_case;
+    case 'l': return (bool)islower(c) == lower_case;
+    case 'p': return (bool)ispunct(c) == lower_case;
+    case 's': return (bool)isspace(c) == lower_case;
+    case 'u': return (bool)isupper(c) == lower_case;
+    case 'w': return (bool)isalnum(c) == lower_case;
+    case 'x': return (bool)isxdigit(c) == lower_case;
+    case 'z': return (c == 0) == lower_case;
     default: return c == class;
     }
 }
@@ -229,18 +212,18 @@ static const uint8_t *match_back(struct pattern *p, const uint8_t *s, int digit)
 
 /* ---- repetitions of one class; t is the class, `end` after it, at the sign ---- */
 
-static const uint8_t *match_most(struct pattern *p, const uint8_t *s, const uint8_t *t, const uint8_t *end)
+static const uint8_t *match_greedy(struct pattern *p, const uint8_t *s, const uint8_t *t, const uint8_t *end)
 {
-    ptrdiff_t least = *end == '+', most = 0;
-    while (single(p, s + most, t, end)) most++;
-    for (; most >= least; most--) {
-        const uint8_t *result = match(p, s + most, end + 1);
+    ptrdiff_t count_min = *end == '+', count = 0;
+    while (single(p, s + count, t, end)) count++;
+    for (; count >= count_min; count--) {
+        const uint8_t *result = match(p, s + count, end + 1);
         if (result) return result;
     }
     return NULL;
 }
 
-static const uint8_t *match_least(struct pattern *p, const uint8_t *s, const uint8_t *t, const uint8_t *end)
+static const uint8_t *match_lazy(struct pattern *p, const uint8_t *s, const uint8_t *t, const uint8_t *end)
 {
     for (;; s++) {
         const uint8_t *result = match(p, s, end + 1);
@@ -249,47 +232,28 @@ static const uint8_t *match_least(struct pattern *p, const uint8_t *s, const uin
     }
 }
 
-/* Does a special form begin at t? Sets the one character that identifies it to the loop below. */
-static bool is_special(struct pattern *p, const uint8_t *t, uint8_t *form)
-{
-    *form = *t;
-    if (*t == '(' || *t == ')') return true;
-    if (*t == '$') return t + 1 == p->pattern_end;
-    if (*t != '%' || t + 1 == p->pattern_end) return false;
-    *form = is_digit(t[1]) ? '0' : t[1];
-    return t[1] == 'b' || t[1] == 'f' || is_digit(t[1]);
-}
-
 static const uint8_t *match_items(struct pattern *p, const uint8_t *s, const uint8_t *t)
 {
-    while (t < p->pattern_end) {
-        uint8_t form;
+    while (s && t < p->pattern_end) {
         step(p);
-        if (is_special(p, t, &form)) {
-            switch (form) {
-            case '(': return match_capture(p, s, t);
-            case ')': return match_capture_end(p, s, t);
-            case '$': return s == p->subject_end ? s : NULL;
-            case 'b':
-                s = match_balance(p, s, t + 2);
-                t += 4;
-                break;
-            case 'f':
-                t = match_frontier(p, s, t + 2);
-                if (!t) return NULL;
-                break;
-            default:
-                s = match_back(p, s, t[1]);
-                t += 2;
-                break;
-            }
-            if (!s) return NULL;
+        if (*t == '(') return match_capture(p, s, t);
+        if (*t == ')') return match_capture_end(p, s, t);
+        if (*t == '$' && t + 1 == p->pattern_end) return s == p->subject_end ? s : NULL;
+        int escaped = *t == '%' && t + 1 < p->pattern_end ? t[1] : 0;
+        if (escaped == 'f') {
+            t = match_frontier(p, s, t + 2);
+            if (!t) return NULL;
+            continue;
+        }
+        if (escaped == 'b' || isdigit(escaped)) {
+            s = escaped == 'b' ? match_balance(p, s, t + 2) : match_back(p, s, escaped);
+            t += escaped == 'b' ? 4 : 2;
             continue;
         }
         const uint8_t *end = class_end(p, t);
         uint8_t sign = end < p->pattern_end ? *end : 0;
-        if (sign == '*' || sign == '+') return match_most(p, s, t, end);
-        if (sign == '-') return match_least(p, s, t, end);
+        if (sign == '*' || sign == '+') return match_greedy(p, s, t, end);
+        if (sign == '-') return match_lazy(p, s, t, end);
         bool one = single(p, s, t, end);
         if (sign == '?') {
             const uint8_t *result = one ? match(p, s + 1, end + 1) : NULL;

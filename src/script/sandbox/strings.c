@@ -42,15 +42,17 @@ static bool has_specials(struct slice pattern)
     return false;
 }
 
+static int push_nil(lua_State *L)
+{
+    lua_pushnil(L);
+    return 1;
+}
+
 static int find_plain(lua_State *L, struct slice subject, struct slice text, size_t start)
 {
     budget_charge_bytes(L, subject.size - start + text.size);
-    const uint8_t *found = text.size == 0 ? subject.data + start
-                                          : memmem(subject.data + start, subject.size - start, text.data, text.size);
-    if (!found) {
-        lua_pushnil(L);
-        return 1;
-    }
+    const uint8_t *found = memmem(subject.data + start, subject.size - start, text.data, text.size);
+    if (!found) return push_nil(L);
     lua_pushinteger(L, found - subject.data + 1);
     lua_pushinteger(L, found - subject.data + (lua_Integer)text.size);
     return 2;
@@ -61,10 +63,7 @@ static int find_or_match(lua_State *L, bool find)
     struct slice subject = check_slice(L, 1), text = check_slice(L, 2);
     size_t start = start_offset(L, 3, subject.size);
     if (start > subject.size && budget_of(L)->lua51) start = subject.size;
-    if (start > subject.size) {
-        lua_pushnil(L);
-        return 1;
-    }
+    if (start > subject.size) return push_nil(L);
     if (find && (lua_toboolean(L, 4) || !has_specials(text))) return find_plain(L, subject, text, start);
     struct pattern pattern;
     pattern_init(&pattern, L, subject, text);
@@ -75,10 +74,7 @@ static int find_or_match(lua_State *L, bool find)
         if (end || anchored || at == pattern.subject_end) break;
     }
     pattern_finish(&pattern);
-    if (!end) {
-        lua_pushnil(L);
-        return 1;
-    }
+    if (!end) return push_nil(L);
     if (!find) return pattern_push_captures(&pattern, at, end, true);
     lua_pushinteger(L, at - subject.data + 1);
     lua_pushinteger(L, end - subject.data);
@@ -146,9 +142,7 @@ static void add_expanded(struct pattern *pattern, luaL_Buffer *out, const uint8_
             continue;
         }
         c = ++i < text.size ? text.data[i] : 0;
-        if (c == '%') {
-            luaL_addchar(out, '%');
-        } else if (c == '0') {
+        if (c == '0') {
             budget_charge_text(L, out, (size_t)(end - start));
             luaL_addlstring(out, (const char *)start, (size_t)(end - start));
         } else if (c >= '1' && c <= '9') {
@@ -158,7 +152,7 @@ static void add_expanded(struct pattern *pattern, luaL_Buffer *out, const uint8_
             lua_remove(L, -2);
             budget_charge_text(L, out, lua_rawlen(L, -1));
             luaL_addvalue(out);
-        } else if (budget_of(L)->lua51) {
+        } else if (c == '%' || budget_of(L)->lua51) {
             luaL_addchar(out, (char)c);
         } else {
             luaL_error(L, "invalid use of '%%' in replacement string");
@@ -197,7 +191,7 @@ static int string_gsub(lua_State *L)
     bool expanded = type == LUA_TSTRING || type == LUA_TNUMBER;
     if (!expanded && type != LUA_TFUNCTION && type != LUA_TTABLE && !sandbox_is_handle(L, 3))
         return luaL_typeerror(L, 3, "string/function/table");
-    lua_Integer most = luaL_optinteger(L, 4, LUA_MAXINTEGER), done = 0;
+    lua_Integer count_max = luaL_optinteger(L, 4, LUA_MAXINTEGER), done = 0;
     bool anchored = text.size > 0 && text.data[0] == '^';
     lua_settop(L, 3);
     if (type == LUA_TNUMBER) check_slice(L, 3);
@@ -206,7 +200,7 @@ static int string_gsub(lua_State *L)
     pattern_init(&pattern, L, subject, text);
     luaL_buffinit(L, &out);
     const uint8_t *at = subject.data, *last = NULL;
-    while (done < most) {
+    while (done < count_max) {
         const uint8_t *end = pattern_match(&pattern, at, text.data + anchored);
         if (end && end != last) {
             done++;
@@ -238,8 +232,8 @@ static int string_rep(lua_State *L)
         lua_pushliteral(L, "");
         return 1;
     }
-    uint64_t most = budget_of(L)->block_max / (text.size + separator.size);
-    if ((lua_Unsigned)count > most)
+    uint64_t count_max = budget_of(L)->block_max / (text.size + separator.size);
+    if ((lua_Unsigned)count > count_max)
         return luaL_error(L, "resulting string too large: block_bytes_max is %I", (LUAI_UACINT)budget_of(L)->block_max);
     luaL_Buffer out;
     luaL_buffinitsize(L, &out, (size_t)count * (text.size + separator.size));

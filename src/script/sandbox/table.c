@@ -14,9 +14,9 @@
 /* ---- length ---- */
 
 /* Leaves the value on the stack: one pop for a whole round takes less time. */
-static bool holds(lua_State *L, int at, lua_Integer place)
+static bool holds(lua_State *L, int at, lua_Integer index)
 {
-    return lua_rawgeti(L, at, place) != LUA_TNIL;
+    return lua_rawgeti(L, at, index) != LUA_TNIL;
 }
 
 /* Any border is a valid length. Lua's own choice depends on the table's layout, which differs between nodes. This one
@@ -212,40 +212,29 @@ static int table_move(lua_State *L)
 /* Stack: 1 the list, 2 the comparison or nil, 3 a Lua table with the elements in their old order. */
 static bool comes_before(lua_State *L, uint32_t a, uint32_t b)
 {
-    if (lua_isnil(L, 2)) {
-        lua_rawgeti(L, 3, (lua_Integer)a + 1);
-        lua_rawgeti(L, 3, (lua_Integer)b + 1);
-        bool before = lua_compare(L, -2, -1, LUA_OPLT);
-        lua_pop(L, 2);
-        return before;
-    }
     lua_pushvalue(L, 2);
     lua_rawgeti(L, 3, (lua_Integer)a + 1);
     lua_rawgeti(L, 3, (lua_Integer)b + 1);
-    lua_call(L, 2, 1);
-    bool before = lua_toboolean(L, -1);
-    lua_pop(L, 1);
+    bool has_function = !lua_isnil(L, 2);
+    if (has_function) lua_call(L, 2, 1);
+    bool before = has_function ? lua_toboolean(L, -1) : lua_compare(L, -2, -1, LUA_OPLT);
+    lua_pop(L, has_function ? 1 : 3);
     return before;
 }
 
-/* Merges order[0..middle) and order[middle..count), using `spare`. Equal elements keep their order. */
-static void merge(lua_State *L, uint32_t *order, uint32_t middle, uint32_t count, uint32_t *spare)
-{
-    budget_charge(L, count * 2);
-    memcpy(spare, order, middle * sizeof *order);
-    uint32_t left = 0, right = middle, to = 0;
-    while (left < middle && right < count)
-        order[to++] = comes_before(L, order[right], spare[left]) ? order[right++] : spare[left++];
-    while (left < middle) order[to++] = spare[left++];
-}
-
+/* Sorts `order`, and keeps equal elements in their order. `spare` has space for half of them. */
 static void merge_sort(lua_State *L, uint32_t *order, uint32_t count, uint32_t *spare)
 {
     if (count < 2) return;
     uint32_t middle = count / 2;
     merge_sort(L, order, middle, spare);
     merge_sort(L, order + middle, count - middle, spare);
-    merge(L, order, middle, count, spare);
+    budget_charge(L, count * 2);
+    memcpy(spare, order, middle * sizeof *order);
+    uint32_t left = 0, right = middle, to = 0;
+    while (left < middle && right < count)
+        order[to++] = comes_before(L, order[right], spare[left]) ? order[right++] : spare[left++];
+    while (left < middle) order[to++] = spare[left++];
 }
 
 static int table_sort(lua_State *L)

@@ -28,11 +28,9 @@
  */
 #include "script/sandbox/write_guards/bytecode.h"
 
-#include "base/buffer.h"
 #include "base/memory.h"
 #include "script/sandbox/budget.h"
 
-#include <lauxlib.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -98,7 +96,7 @@ struct instruction {
     int line;
     int locals;  /* the registers from this one on are temporary */
     int reached; /* 1 + the first instruction that jumps here; 0: none does */
-    int place;   /* in the new code: of what is put before it, if anything is */
+    int new_pc;  /* in the new code: of what is put before it, if anything is */
     bool guarded;
     bool may_clear; /* it may assign nil into a table */
     bool ends_list; /* it is the last SETLIST of a constructor with many items, or with any number of them */
@@ -381,7 +379,7 @@ static uint32_t load_target(struct instruction write)
  * into the register A of the instruction before it. */
 static void write_call(struct buffer *out, uint32_t load, uint32_t into, uint32_t method, uint32_t number)
 {
-    const uint32_t flipped = 1 << 15, call = MMBINI | flipped | (SMALL_ZERO + number) << 16 | method << 24;
+    const uint32_t call = MMBINI | FLAG_K | (SMALL_ZERO + number) << 16 | method << 24;
     const uint32_t words[] = {load | into << 7, call | into << 7};
     buffer_append(out, words, sizeof words);
 }
@@ -452,9 +450,8 @@ static void write_event(struct buffer *out, int event, int from, int into)
  * it names the register for the call's result, where a MOVE would hide the operand's name from error messages. */
 static void write_operands(struct buffer *out, struct instruction concat, bool only_nan)
 {
-    const int if_equal = 1 << 15;
     for (int operand = a_of(concat); operand < a_of(concat) + b_of(concat); operand++) {
-        const uint32_t skip[] = {(uint32_t)(EQ | operand << 7 | if_equal | operand << 16), jump(0, 3)};
+        const uint32_t skip[] = {(uint32_t)(EQ | operand << 7 | operand << 16) | FLAG_K, jump(0, 3)};
         if (only_nan) buffer_append(out, skip, sizeof skip);
         write_call(out, CLOSE, (uint32_t)operand, METHOD_GC, EVENT_CONCAT);
     }
@@ -463,9 +460,8 @@ static void write_operands(struct buffer *out, struct instruction concat, bool o
 /* Appends what stands for a LEN. A LEN is still there for __len and for errors, which name the variable. */
 static void write_length(struct buffer *out, struct instruction length, int spare)
 {
-    const int if_true = 1 << 15;
     const uint32_t words[] = {
-        (uint32_t)(TEST | spare << 7 | if_true),
+        (uint32_t)(TEST | spare << 7) | FLAG_K,
         jump(0, 2),
         (uint32_t)(LEN | spare << 7 | b_of(length) << 16),
         (uint32_t)(MOVE | a_of(length) << 7 | spare << 16),
@@ -479,7 +475,7 @@ static void write_51(const struct function *f, int pc, uint32_t word, struct buf
 {
     struct instruction now = f->code[pc], before = f->code[pc > 0 ? pc - 1 : pc];
     int op = op_of(now), a = a_of(now), key = op == SETTABLE ? b_of(now) : c_of(now);
-    bool has_key = op == GETTABLE || op == SETTABLE || (op == SELF && !(word >> 15 & 1));
+    bool has_key = op == GETTABLE || op == SETTABLE || (op == SELF && !(word & FLAG_K));
     bool is_number = op_of(before) == LOADF && a_of(before) == key && !now.reached;
     if (has_key && !is_number) write_event(out, EVENT_WEIGH, key, f->registers);
     bool compares = op == EQK ? f->has_long_string : op >= EQ && op < EQK;
@@ -525,12 +521,12 @@ static void write_instruction(const struct pass *pass, const struct function *f,
     write_compaction(f, pc, out);
 }
 
-static void place_code(const struct pass *pass, struct function *f)
+static void lay_out_code(const struct pass *pass, struct function *f)
 {
     struct buffer words = {0};
     for (int pc = 0; pc < f->count; pc++) {
         write_instruction(pass, f, pc, f->code[pc].word, &words);
-        f->code[pc + 1].place = (int)(words.size / 4);
+        f->code[pc + 1].new_pc = (int)(words.size / 4);
     }
     buffer_deinit(&words);
 }
@@ -538,14 +534,14 @@ static void place_code(const struct pass *pass, struct function *f)
 static void write_code(struct pass *pass, const struct function *f, struct buffer *out)
 {
     const struct instruction *code = f->code;
-    write_number(out, code[f->count].place);
+    write_number(out, code[f->count].new_pc);
     for (int pc = 0; pc < f->count; pc++) {
         uint32_t word = code[pc].word;
-        int target = target_of(code, pc), next = code[pc + 1].place;
+        int target = target_of(code, pc), next = code[pc + 1].new_pc;
         if (op_of(code[pc]) == JMP) {
-            word = JMP | (uint32_t)(JUMP_ZERO + code[target].place - next) << 7;
+            word = JMP | (uint32_t)(JUMP_ZERO + code[target].new_pc - next) << 7;
         } else if (target >= 0) {
-            uint32_t far = (uint32_t)abs(code[target].place - next);
+            uint32_t far = (uint32_t)abs(code[target].new_pc - next);
             if (far > LOOP_MAX) pass->too_long = code[pc].line;
             word = (word & 0x7fff) | far << 15;
         }
@@ -578,15 +574,15 @@ static void write_debug(const struct function *f, struct buffer *out)
 {
     struct buffer absolute = {0};
     int count = 0, line = f->line;
-    write_number(out, f->code[f->count].place);
-    for (int pc = 0, place = 0; place < f->code[f->count].place; place++) {
-        if (place == f->code[pc + 1].place) pc++;
+    write_number(out, f->code[f->count].new_pc);
+    for (int pc = 0, new_pc = 0; new_pc < f->code[f->count].new_pc; new_pc++) {
+        if (new_pc == f->code[pc + 1].new_pc) pc++;
         int step = f->code[pc].line - line;
-        bool near = abs(step) < LINE_ABSOLUTE && (place + 1) % LINES_BETWEEN != 0;
+        bool near = abs(step) < LINE_ABSOLUTE && (new_pc + 1) % LINES_BETWEEN != 0;
         line += step;
         write_byte(out, near ? step : LINE_ABSOLUTE);
         if (near) continue;
-        write_number(&absolute, place);
+        write_number(&absolute, new_pc);
         write_number(&absolute, line);
         count++;
     }
@@ -597,8 +593,8 @@ static void write_debug(const struct function *f, struct buffer *out)
     for (write_number(out, count = read_number(&at)); count > 0; count--) {
         buffer_append_slice(out, read_string(&at));
         int first = read_number(&at), end = read_number(&at);
-        write_number(out, f->code[first].place);
-        write_number(out, f->code[scope_end(f, first, end)].place);
+        write_number(out, f->code[first].new_pc);
+        write_number(out, f->code[scope_end(f, first, end)].new_pc);
     }
     buffer_append_slice(out, since(at, f->end));
 }
@@ -613,8 +609,8 @@ static uint8_t change_function(struct pass *pass, struct buffer *out)
     find_targets(&f);
     find_writes(&f, !pass->lua51);
     find_list_ends(&f);
-    place_code(pass, &f);
-    if (f.code[f.count].place > JUMP_ZERO) pass->too_long = f.code[0].line;
+    lay_out_code(pass, &f);
+    if (f.code[f.count].new_pc > JUMP_ZERO) pass->too_long = f.code[0].line;
     buffer_append_slice(out, f.head);
     write_byte(out, f.registers + 1); /* the compiler uses at most 254 */
     write_code(pass, &f, out);
