@@ -24,10 +24,12 @@ struct bundle_source {
 };
 void bundle_make(struct bundle_source *files, size_t count, struct buffer *out);
 
-enum error_code bundle_verify(struct slice bundle, struct error *error); /* well-formed, hash right, has fsm.lua */
-bool bundle_file(struct slice bundle, const char *path, struct slice *contents); /* false: there is no such file */
-uint64_t bundle_hash(struct slice bundle);
-/* The i-th file's path and contents; false past the end. */
+/* Checks the format, the hash, and that fsm.lua exists. SCRIPT or VERSION, with the reason. */
+enum error_code bundle_verify(struct slice bundle, struct error *error);
+/* Finds a file, whose contents are borrowed from the bundle. Returns false if there is none. */
+bool bundle_file(struct slice bundle, const char *path, struct slice *contents);
+uint64_t bundle_hash(struct slice bundle); /* Returns the hash that the bundle states, or 0. */
+/* Gets the path and the contents of file i, counted from 0. Returns false after the last file. */
 bool bundle_each(struct slice bundle, size_t i, struct slice *path, struct slice *contents);
 
 #endif

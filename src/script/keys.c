@@ -1,5 +1,5 @@
 /*
- * key(...) and unkey(s): a string whose bytes sort as its parts do. Apps store these strings, so the format is frozen.
+ * key(...) and unkey(s): a string whose bytes sort as its parts do. Apps store these strings, so the format is fixed.
  *
  *     42      b42!       a letter for the number of digits before the point: a is 1, y is 25
  *     0.25    a0.25!     the first of 15, 16 and 17 significant digits that reads back as the same float
@@ -20,7 +20,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define NUMBER_MAX  360 /* bytes: 5e-324 has 323 zeros after its point */
+#define NUMBER_MAX  360 /* The longest number in bytes: 5e-324 has 323 zeros after its point. */
 #define PART_STEPS  8
 #define FLOAT_STEPS 200
 
@@ -35,7 +35,7 @@ static char mirror(char c)
 
 /* ---- writing ---- */
 
-/* A finite float above 0, without an exponent. */
+/* Prints a finite float above 0, without an exponent. */
 static void write_float(char *out, double number)
 {
     char text[32], digits[17];

@@ -17,7 +17,7 @@
 
 #define APP_FILES_MAX 16
 
-static const char *const endings[] = {".lua", "/init.lua"}; /* of a module's path */
+static const char *const endings[] = {".lua", "/init.lua"}; /* A module's file has one of these endings. */
 
 /* Made by the Makefile. For each file: its path and a zero; the size of its text in four bytes, in native order; its
  * text. An empty path ends the list. Null in modules in C, which are not linked with it. */
@@ -28,7 +28,7 @@ extern const char _DYNAMIC[] __attribute__((weak));
 
 /* ---- for require ---- */
 
-/* The folder of the program's file. false: unknown. */
+/* Gets the folder of the program's file. Returns false if that is unknown. */
 static bool program_folder(char *folder)
 {
     ssize_t size = readlink("/proc/self/exe", folder, PATH_MAX - 1);
@@ -102,7 +102,7 @@ void library_search_with(lua_State *L, lua_CFunction searcher)
 
 /* ---- the files ---- */
 
-/* The folder to read the library's files from. false: read them from the program. */
+/* Gets the folder to read the library's files from. Returns false if they are read from the program. */
 static bool source_folder(char *folder)
 {
     char main_file[PATH_MAX + 32];
@@ -254,7 +254,7 @@ static int open_module(lua_State *L)
 
 const char *library_lua_release(void)
 {
-    static char release[16]; /* of the library that is loaded, which may be newer than the headers */
+    static char release[16]; /* The loaded library may be newer than its headers. */
     if (release[0] == 0) sscanf(lua_ident, "$LuaVersion: Lua %15s", release);
     return release;
 }

@@ -21,21 +21,21 @@ void library_open(struct lua_State *L);
 /* Puts a searcher after the one for preloaded modules and before those for files; pushes package.searchers. */
 void library_search_with(struct lua_State *L, int (*searcher)(struct lua_State *L));
 
-/* Opens Lua's base, string, table, math and utf8. `global`: also sets the globals. */
+/* Opens Lua's base, string, table, math and utf8. With `global` it also sets their global names. */
 void library_open_pure(struct lua_State *L, bool global);
 
 /* Finds the module `name` of an app: "a.b" is a/b.lua or a/b/init.lua. Pushes its path. false: it does not exist. */
 bool library_find(struct lua_State *L, struct slice bundle, const char *name, struct slice *text);
 /* Pushes a file as a function. Raises when it does not compile. */
 void library_load(struct lua_State *L, const char *path, struct slice text);
-/* The same for a file of this library, such as "moonclave/policy.lua". false: it does not exist. */
+/* Pushes a file of this library, such as "moonclave/policy.lua", as a function. false: the file does not exist. */
 bool library_push(struct lua_State *L, const char *file);
 /* Takes the error from the top of `from` and pushes it on L as text, made by `to_text`. */
 const char *library_error_text(struct lua_State *L, struct lua_State *from, int (*to_text)(struct lua_State *L));
-int library_traceback(struct lua_State *L); /* a message handler: the error as text with a traceback */
+int library_traceback(struct lua_State *L); /* A message handler, which adds a traceback to the error's text. */
 
-/* Appends the contents of any file. false: errno says why. Stops once it has read more than `most` bytes. */
-bool library_read_path(const char *path, size_t most, struct buffer *out);
+/* Appends the contents of any file. false: errno says why. Stops once it has read more than `bytes_max` bytes. */
+bool library_read_path(const char *path, size_t bytes_max, struct buffer *out);
 /* Appends the text of a file of this library. false: it does not exist. In another program (a stock lua5.4 that has
  * loaded one of our modules) this is the file that `require` finds. */
 bool library_read(const char *file, struct buffer *out);
@@ -43,11 +43,11 @@ bool library_read(const char *file, struct buffer *out);
 /* Appends the bundle of an app that is compiled in, as examples/kv is. false: `path` does not name one. */
 bool library_app(const char *path, struct buffer *out);
 
-/* The Lua release that this program is built with, such as "5.4.4". Nodes tell each other. */
+/* Returns the release of the Lua that is loaded, such as "5.4.4". Nodes report it to each other. */
 const char *library_lua_release(void);
 
-/* For other Lua programs: the folder that contains moonclave/ with the module "moonclave.NAME", as an absolute path.
- * `compiled`: a module in C. NOT_FOUND says where to put it. */
+/* Appends the absolute path of the folder that contains moonclave/ with the module "moonclave.NAME", for other Lua
+ * programs. `compiled` asks for a module in C. The text of NOT_FOUND says where to put the module. */
 enum error_code library_folder(const char *module, bool compiled, struct buffer *out, struct error *error);
 
 /* A C module that is linked into the program: require finds it without a file. */
@@ -57,12 +57,12 @@ struct library_module {
 };
 
 struct library_command {
-    const char *module;   /* returns a table with a function main(options) -> exit status, text */
-    const char *program;  /* arg[0] there: how the program was called, for commands that it suggests */
+    const char *module;   /* It returns a table whose main(options) returns an exit status and a text. */
+    const char *program;  /* How the program was called. It becomes arg[0]. */
     struct slice options; /* one msgpack map */
     const struct library_module *modules;
     size_t module_count;
-    struct buffer *text; /* gets the text that main returns; may be null */
+    struct buffer *text; /* It gets the text that main returns, and may be null. */
 };
 
 /* Runs the command with all of Lua's libraries and the module "moonclave.library", whose read(file) is library_read.

@@ -5,7 +5,7 @@
 #include "script/api/api.h"
 #include "script/fsm/fsm.h"
 
-/* Appends it as one msgpack value. `outline` is null if the app has no api.lua. SCRIPT: nothing was appended. */
+/* Appends the description as one msgpack value. `outline` is null without an api.lua. SCRIPT: nothing is appended. */
 enum error_code openapi_write(struct fsm *fsm, struct slice bundle, const struct outline *outline, struct buffer *out,
                               struct error *error);
 

@@ -1,6 +1,6 @@
 /*
- * The policy VM: the state machine's language (sandbox_base.c, strings.c) and budget, so that a policy's answer depends
- * on its view alone. lua/moonclave/policy/run.lua checks the app's policy and asks its functions.
+ * The policy VM. It runs in the sandbox, so that a policy's answer depends on its view alone.
+ * lua/moonclave/policy/run.lua checks the app's policy and calls its functions.
  */
 #include "script/policy.h"
 
@@ -11,18 +11,18 @@
 #include "script/sandbox/sandbox.h"
 #include "script/values.h"
 
-#define STEPS_MAX  500000 /* of one view, or of loading: some milliseconds; a policy of nine servers takes 1% */
+#define STEPS_MAX  500000 /* The limit for one view, or for loading. A policy for nine servers takes 1% of it. */
 #define MEMORY_MAX ((uint64_t)64 << 20)
 #define BLOCK_MAX  ((uint64_t)16 << 20)
 #define OWN_FILE   "policy.lua"
 
 struct policy_vm {
-    struct budget budget; /* first: budget_of */
+    struct budget budget; /* It must be the first field, for budget_of. */
     lua_State *L;
-    struct buffer bundle;      /* for require */
-    struct buffer actions;     /* of the last view */
-    int modules, load, decide; /* references in the registry; `load` and `decide` are from run.lua */
-    struct error problem;      /* why it did not load; code OK: it did load */
+    struct buffer bundle;      /* require reads modules from it. */
+    struct buffer actions;     /* The actions for the last view. */
+    int modules, load, decide; /* References in the registry. `load` and `decide` are from run.lua. */
+    struct error problem;      /* Why the policy did not load. Its code is OK if it did. */
     void (*log)(void *context, const char *text);
     void *log_context;
 };
@@ -49,7 +49,7 @@ static int base_require(lua_State *L)
     return sandbox_require(L, buffer_slice(&vm->bundle), vm->modules, NULL);
 }
 
-/* place(f): "policy.lua:12", where the function is defined; nil for a function in C */
+/* Returns where a function is defined, such as "policy.lua:12", or nothing for a function in C. */
 static int definition_of(lua_State *L)
 {
     lua_Debug where;
@@ -90,7 +90,7 @@ static int open_vm(lua_State *L)
     return 0;
 }
 
-/* ---- one protected call: (view) ---- */
+/* ---- protected calls ---- */
 
 static int load_policy(lua_State *L)
 {
@@ -150,7 +150,7 @@ static enum error_code run(struct policy_vm *vm, lua_CFunction function, const s
     return ERROR_SCRIPT;
 }
 
-/* ---- life ---- */
+/* ---- creation and loading ---- */
 
 struct policy_vm *policy_vm_new(void (*log)(void *context, const char *text), void *log_context)
 {

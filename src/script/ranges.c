@@ -15,7 +15,7 @@
 #include <string.h>
 
 #define SEARCH_STEPS 20
-#define SORT_STEPS   12 /* for each key */
+#define SORT_STEPS   12 /* Sorting costs so much for each key. */
 
 static const struct ranges_host *host_of(lua_State *L)
 {
@@ -30,12 +30,12 @@ void ranges_charge(lua_State *L, uint64_t steps)
 /* ---- the keys of the table at 1 ---- */
 
 struct keys {
-    const struct state_table *table; /* null: a plain table, which owns the strings of `sorted` */
+    const struct state_table *table; /* It is null for a plain table, which owns the strings of `sorted`. */
     struct state_key *sorted;
     lua_Integer count;
 };
 
-/* Null: a plain table. */
+/* Returns the table of the handle at 1, or null for a plain table. Raises for other values. */
 static const struct state_table *check_table(lua_State *L)
 {
     const struct state_table *table = host_of(L)->table ? host_of(L)->table(L, 1) : NULL;
@@ -54,7 +54,7 @@ static void note_read(const struct state_table *table, const struct state_range 
     if (state_reading && table) state_read_range(table, range);
 }
 
-/* May push values, which must stay while the keys are used. */
+/* Returns the keys of the table at 1. It may push values, which must stay on the stack while the keys are used. */
 static struct keys keys_of(lua_State *L, const char *name)
 {
     struct keys keys = {.table = check_table(L)};
@@ -63,7 +63,7 @@ static struct keys keys_of(lua_State *L, const char *name)
         keys.count = (lua_Integer)state_count(keys.table);
         return keys;
     }
-    lua_newtable(L); /* keeps the strings, in case a weak table or a finalizer drops them */
+    lua_newtable(L); /* This table keeps the strings, in case a weak table or a finalizer drops them. */
     for (lua_pushnil(L); lua_next(L, 1); lua_rawseti(L, -3, ++keys.count)) lua_copy(L, -2, -1);
     ranges_charge(L, (uint64_t)keys.count * SORT_STEPS);
     keys.sorted = lua_newuserdatauv(L, (size_t)keys.count * sizeof *keys.sorted, 0);
@@ -86,7 +86,7 @@ static lua_Integer below(const struct keys *keys, struct state_key key, bool inc
     return count;
 }
 
-/* Counts up to the least string above all that have the prefix. */
+/* Returns the number of keys that have the prefix or sort before it. */
 static lua_Integer through_prefix(lua_State *L, const struct keys *keys, struct slice prefix)
 {
     ranges_charge(L, prefix.size / BYTES_PER_STEP);
@@ -122,7 +122,8 @@ static struct span span_of(lua_State *L, const struct keys *keys, const char *na
 
 /* ---- the functions ---- */
 
-/* Upvalues: the table, its selected keys, the place of the last one. Skips keys that have been deleted since. */
+/* The iterator over a plain table. Its upvalues are the table, the selected keys, and the position of the last key. It
+ * skips keys that have been deleted since. */
 static int range_step(lua_State *L)
 {
     for (lua_Integer position = frozen_position(L) + 1; lua_rawgeti(L, lua_upvalueindex(2), position) != LUA_TNIL;

@@ -6,19 +6,19 @@
 
 #include <lua.h>
 
-/* What differs between Lua states. All null: only plain tables, and no budget. */
+/* What differs between Lua states. If all are null, there are only plain tables, and no budget. */
 struct ranges_host {
-    const struct state_table *(*table)(lua_State *L, int at); /* null: the value is not a handle; may raise */
-    lua_CFunction range;                      /* (a handle, what tree_take_options has left) -> an iterator */
-    void (*make_plain)(lua_State *L, int at); /* replaces a handle by a plain table; may be null */
+    const struct state_table *(*table)(lua_State *L, int at); /* Returns null unless the value is a handle. */
+    lua_CFunction range;                      /* Returns an iterator for a handle and a copy of the options. */
+    void (*make_plain)(lua_State *L, int at); /* Replaces a handle by a plain table. */
     void (*charge)(lua_State *L, uint64_t steps);
 };
-extern const struct ranges_host fsm_ranges; /* of commands and queries */
+extern const struct ranges_host fsm_ranges; /* The state machine uses these. */
 
 /* Adds the six functions to the table on top. Keeps the pointer. */
 void ranges_functions(lua_State *L, const struct ranges_host *host);
 
-/* The host is each function's upvalue. */
+/* These three expect a struct ranges_host as the upvalue of the running function. */
 void ranges_charge(lua_State *L, uint64_t steps);
 int ranges_key(lua_State *L);
 int ranges_unkey(lua_State *L);

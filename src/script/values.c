@@ -12,9 +12,9 @@
 #include <string.h>
 
 #define FEW_KEYS       16
-#define TABLE_HINT_MAX 4096 /* the most room that is reserved for a count before its elements are read */
+#define TABLE_HINT_MAX 4096 /* At most so many slots are reserved before the elements are read. */
 
-/* The place in a value, for error texts: a list on the C stack, from the innermost step outwards. */
+/* The path to the current element, for error texts. It is a list on the C stack, from the innermost step outwards. */
 struct step {
     const struct step *up;
     struct state_key key;
@@ -24,10 +24,10 @@ struct encoder {
     lua_State *L;
     struct buffer *out;
     const struct value_rules *rules;
-    size_t size_before; /* the size of `out` before */
+    size_t size_before;
 };
 
-/* The address of each name is the registry's key for the metatable of that mark. */
+/* The address of each name is the registry's key for the metatable of that tag. */
 static const char *const tag_names[] = {
     [VALUE_OBJECT] = "object", [VALUE_ARRAY] = "array", [VALUE_UNDECIDED] = "undecided", [VALUE_METATABLE] = "meta"};
 
@@ -166,7 +166,7 @@ bool value_is_plain(lua_State *L, int index)
     return !has_any_event(L, index, events);
 }
 
-/* The only metatable that a stored table may lose is the mark of its JSON type. If a library's mark has metamethods
+/* The only metatable that a stored table may lose is the tag of its JSON type. If a library's tag has metamethods
  * that are not listed here, their loss leads to an error, never to a wrong result. */
 bool value_is_storable(lua_State *L, int index)
 {
@@ -277,7 +277,7 @@ static bool push_array(lua_State *L, struct mp_reader *reader, uint32_t count, i
 
 static bool push_map(lua_State *L, struct mp_reader *reader, uint32_t count, int depth, int nulls_from)
 {
-    bool has_name = false; /* A table with a string key needs no mark to stay a map. */
+    bool has_name = false; /* A table with a string key needs no tag to stay a map. */
     lua_createtable(L, 0, table_hint(count));
     for (uint32_t i = 0; i < count; i++) {
         struct mp_item item;
@@ -295,7 +295,7 @@ static bool push_map(lua_State *L, struct mp_reader *reader, uint32_t count, int
     return true;
 }
 
-/* A table, a key, a value and the making of the mark need room on the stack. */
+/* Checks the depth, and reserves stack slots for a table, a key, a value and a new tag. */
 static bool may_nest(lua_State *L, int depth)
 {
     return depth < VALUE_DEPTH_MAX && lua_checkstack(L, 6);
@@ -400,7 +400,7 @@ static _Noreturn void refuse(struct encoder *encoder, const struct step *where, 
     abort(); /* lua_error does not return, but its prototype does not say so */
 }
 
-/* Refuses 1 beside "1". The keys are in order: integers first. */
+/* Raises if the table has both 1 and "1". The keys are sorted, with the integers first. */
 static void refuse_duplicates(struct encoder *encoder, const struct state_key *keys, size_t count,
                               const struct step *where)
 {
@@ -438,7 +438,8 @@ static void encode_map(struct encoder *encoder, int index, size_t count, int dep
     lua_settop(L, top);
 }
 
-/* One walk counts the keys and finds the largest: they are 1..n if both are equal and all are positive integers. */
+/* One pass counts the keys and finds the largest. They are 1..n if both are equal and all keys are positive
+ * integers. */
 static void encode_table(struct encoder *encoder, int index, int depth, const struct step *where)
 {
     lua_State *L = encoder->L;

@@ -2,7 +2,7 @@
  * Lua values as msgpack bytes and back: nil, boolean, integer, float, string, and tables of these with string and
  * integer keys, in the canonical form of base/msgpack/mp.h. Used by every VM of this folder.
  *
- * A table whose keys are exactly 1..n is an array. So is an empty table, unless it is marked as an object. JSON's
+ * A table whose keys are exactly 1..n is an array. So is an empty table, unless it is tagged as an object. JSON's
  * null is nil by itself. Within a table it is the value `null`, a light userdata of the null pointer: it equals itself
  * in every Lua state, and is true.
  */
@@ -16,7 +16,8 @@
 #include <lua.h>
 #include <stdbool.h>
 
-/* The string at `index`, borrowed from the stack; null if it is not a string. A number there becomes a string. */
+/* Returns the string at `index`, borrowed from the stack; its data is null for other types. A number becomes a
+ * string. */
 static inline struct slice value_text(lua_State *L, int index)
 {
     struct slice text;
@@ -32,24 +33,24 @@ static inline const char *value_push_text(lua_State *L, struct slice text)
 lua_Integer value_count_keys(lua_State *L, int index);
 
 /* Pushes the reader's next value. false: malformed, nested deeper than VALUE_DEPTH_MAX, or a key is neither a string
- * nor an integer; then nothing is pushed. Empty arrays and maps without a string key are marked. Integers above
+ * nor an integer; then nothing is pushed. Empty arrays and maps without a string key are tagged. Integers above
  * 2^63-1 become floats. The functions differ in what becomes of null in a map: */
-bool value_push(lua_State *L, struct mp_reader *reader);           /* left out: for what nodes report */
-bool value_push_data(lua_State *L, struct mp_reader *reader);      /* `null`: for the data of apps */
-bool value_push_arguments(lua_State *L, struct mp_reader *reader); /* left out of the outermost map, else `null` */
+bool value_push(lua_State *L, struct mp_reader *reader);           /* It is left out. For reports of nodes. */
+bool value_push_data(lua_State *L, struct mp_reader *reader);      /* It becomes `null`. For the data of apps. */
+bool value_push_arguments(lua_State *L, struct mp_reader *reader); /* It is left out of the outermost map only. */
 
 /* Appends the value at `index` in canonical form. Raises if it contains anything but plain data, and says what and
  * where: ".items[3]: a function is not plain data". Then `out` has a part of it, which the caller removes. */
 void value_encode(lua_State *L, int index, struct buffer *out);
 
-/* The same under rules. `foreign` (may be null) gets everything that is not plain data: it appends one value and
- * returns true, or returns false. */
+/* value_encode_with works like value_encode, under these rules. `foreign` (may be null) gets everything that is not
+ * plain data. It appends one value and returns true, or returns false. */
 typedef bool value_foreign(lua_State *L, int index, struct buffer *out, int depth);
 struct value_rules {
     value_foreign *foreign;
-    int depth;                                /* containers around the value */
-    size_t bytes_max;                         /* of `out` as a whole; 0: no limit */
-    bool (*accepts)(lua_State *L, int index); /* says whether a table is plain data; null: every table is */
+    int depth;                                /* The number of containers around the value. */
+    size_t bytes_max;                         /* The limit of the whole buffer, or 0 for none. */
+    bool (*accepts)(lua_State *L, int index); /* Is a table plain data? If this is null, every table is. */
 };
 void value_encode_with(lua_State *L, int index, struct buffer *out, const struct value_rules *rules);
 
@@ -60,15 +61,15 @@ bool value_is_plain(lua_State *L, int index);
 /* Returns true for a plain table that can lose its metatable unnoticed, as it does when it is stored in the state. */
 bool value_is_storable(lua_State *L, int index);
 
-/* A mark is a metatable whose field __jsontype says what a table is. The library dkjson uses the same field for objects
+/* A tag is a metatable whose field __jsontype says what a table is. The library dkjson uses the same field for objects
  * and arrays. VALUE_UNDECIDED is for the copy of an undecided table of the state, which is an object while it is empty.
  * VALUE_METATABLE is for tables that serve as metatables, which cannot be stored. */
 enum value_tag { VALUE_UNTAGGED, VALUE_OBJECT, VALUE_ARRAY, VALUE_UNDECIDED, VALUE_METATABLE };
 enum value_tag value_tag_of(lua_State *L, int index);
 bool value_has_own_tag(lua_State *L, int index);                  /* Was its metatable set by value_set_tag? */
-void value_set_tag(lua_State *L, int index, enum value_tag mark); /* Replaces the metatable of a table. */
-/* The body of a Lua function that marks its argument, or a new table for nil, and returns it. Raises. */
-int value_tag_argument(lua_State *L, enum value_tag mark);
+void value_set_tag(lua_State *L, int index, enum value_tag tag); /* Replaces the metatable of a table. */
+/* The body of a Lua function that tags its argument, or a new table for nil, and returns it. Raises. */
+int value_tag_argument(lua_State *L, enum value_tag tag);
 void value_push_object_function(lua_State *L); /* Pushes moonclave.object, which is such a function. */
 void value_push_array_function(lua_State *L);  /* Pushes moonclave.array. */
 
@@ -86,7 +87,7 @@ bool value_is_null(lua_State *L, int index);
 /* Gives null a metatable in this Lua state: tostring(null) is "null", and misuse raises an error that explains null. */
 void value_name_null(lua_State *L);
 
-/* For a table with the keys 1 and "1"; %s: the key. */
+/* The error for a table with the keys 1 and "1". Its %s is the key. */
 #define VALUE_DUPLICATE "the key %s is there as an integer and as a string: in JSON both would have the same name"
 
 #endif

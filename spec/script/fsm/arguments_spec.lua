@@ -1,4 +1,4 @@
--- fsm.arguments: what an app says of the arguments of its commands and queries holds for whatever door they come by.
+-- fsm.arguments: the declared arguments of commands and queries are checked, whatever interface a call comes from.
 local fsm = require "native.machine"
 local support = require "script.fsm.support"
 
@@ -63,7 +63,7 @@ describe("declared arguments", function()
     assert.equal("bad_request: range takes named arguments, in a table, not a string", ask("range", "a"))
   end)
 
-  it("are anything where nothing is said", function()
+  it("are anything where nothing is declared", function()
     assert.same({ from = "10", any = { 1 } }, apply("free", { from = "10", any = { 1 } }))
   end)
 

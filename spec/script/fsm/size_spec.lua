@@ -53,7 +53,7 @@ describe("a state that has reached state_bytes_max", function()
     assert.same({ hash, bytes }, { machine:hash(), machine:bytes() })
   end)
 
-  it("goes on with what deletes or does not grow, and has room again then", function()
+  it("goes on with what deletes or does not grow, and can grow again then", function()
     local machine = machine_of { state_bytes_max = MIB }
     fill(machine, 1000)
     local function apply(name, arguments) return (machine:apply({ index = 9000 }, name, arguments)) end

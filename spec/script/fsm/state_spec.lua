@@ -211,7 +211,7 @@ describe("a handle", function()
     assert.matches("outside the state", (failure("kept[1] = state", { before = "local kept = {}" })))
   end)
 
-  it("takes what libraries make: copies with their metatables, and tables that bear a mark", function()
+  it("takes what libraries make: copies with their metatables, and tables that have a tag", function()
     assert.same({ a = { 1 } }, value [[
       local function clone(t)
         if type(t) ~= "table" then return t end

@@ -85,7 +85,7 @@ describe("a timer", function()
     refused("for _ = 1, 20 do ctx.after(1, 'note', ('x'):rep(60000)) end", "state_full")
   end)
 
-  it("waits for room in a full state, with growing pauses", function()
+  it("is retried while the state is full, with growing pauses", function()
     machine = new { state_bytes_max = 1 << 20 }
     run [[state.big = ("x"):rep(600000)
       local grow = "state.more = state.big table.insert(state.notes, ctx.due)"

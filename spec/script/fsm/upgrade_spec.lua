@@ -167,10 +167,10 @@ log "loads"]])
     for _, character in ipairs { "é", "€", "🌙" } do
       for before = 0, 3 do
         local text = ("x"):rep(before) .. character:rep(400)
-        local _, said = machine:upgrade(app(2, ("function fsm.migrate() error(%q, 0) end"):format(text)), DEPLOY)
-        assert.is_truthy(utf8.len(said), said)
-        assert.is_true(#said > 500 and #said < 512, #said)
-        assert.equal(("migrate from version 1: " .. text):sub(1, #said), said)
+        local _, message = machine:upgrade(app(2, ("function fsm.migrate() error(%q, 0) end"):format(text)), DEPLOY)
+        assert.is_truthy(utf8.len(message), message)
+        assert.is_true(#message > 500 and #message < 512, #message)
+        assert.equal(("migrate from version 1: " .. text):sub(1, #message), message)
       end
     end
   end)

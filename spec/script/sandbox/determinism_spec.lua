@@ -1,5 +1,5 @@
--- One verdict on every node: commands are swept across each limit, on machines with different pasts. Every machine has
--- a Lua state of its own, and so another seed for the hashes of its strings.
+-- The same outcome on every node: commands are swept across each limit, on machines with different histories. Every
+-- machine has a Lua state of its own, and so another seed for the hashes of its strings.
 local fsm = require "native.machine"
 local merged = require "support.merged"
 
@@ -68,7 +68,7 @@ local function asked(name, ...)
 end
 
 -- Each runs before every command of its machine, and may return another machine with the same state.
-local PASTS = {
+local HISTORIES = {
   { "only commands", function() end },
   { "a restored snapshot", restarted },
   { "the same as a query", function(machine, _, _, arguments) machine:query("run", arguments) end },
@@ -110,7 +110,7 @@ function WAYS.migrate(machine, arguments, body)
   return text and text:match "^migrate from version %d+: (.*)" or code
 end
 
--- Finds the size at which the outcome of a case turns, and runs the sizes on both sides of it after every past.
+-- Finds the size at which the outcome of a case turns, and runs the sizes on both sides of it after every history.
 -- case: body; limit, a pattern for the failure; low and high, sizes with the two outcomes; settings; way;
 -- `setting`: the size is that setting's value, not the body's n.
 local function sweep(case)
@@ -120,11 +120,11 @@ local function sweep(case)
     assert.same({ "ok" }, { machine:load(bundle) })
     return machine
   end
-  local function run(machine, size, past)
+  local function run(machine, size, history)
     local settings = merged(case.settings or SMALL, case.setting and { [case.setting] = size } or {})
     local arguments = { n = size }
     machine:configure(settings)
-    machine = past and past(machine, bundle, settings, arguments, case.body) or machine
+    machine = history and history(machine, bundle, settings, arguments, case.body) or machine
     machine:configure(settings)
     return machine, { way(machine, arguments, case.body) }
   end
@@ -139,12 +139,12 @@ local function sweep(case)
   local machines = {}
   for _, size in ipairs { fits, fails } do
     local first
-    for i, past in ipairs(PASTS) do
+    for i, history in ipairs(HISTORIES) do
       local outcome
-      machines[i], outcome = run(machines[i] or new_machine(), size, past[2])
+      machines[i], outcome = run(machines[i] or new_machine(), size, history[2])
       outcome.hash = machines[i]:hash()
       first = first or outcome
-      assert.same(first, outcome, ("size %d after %s"):format(size, past[1]))
+      assert.same(first, outcome, ("size %d after %s"):format(size, history[1]))
     end
     if size == fits then assert.equal("ok", first[1]) end
     if size == fails then assert.matches(case.limit, first[1]) end
@@ -154,7 +154,7 @@ end
 
 local KEYS = [[local t = {} for i = 1, n do t["k" .. i] = i end]]
 
-describe("the limit of memory gives one verdict", function()
+describe("the limit of memory gives the same outcome", function()
   local MEMORY = "bytes of memory"
 
   it("for a table with many names", function()
@@ -225,7 +225,7 @@ describe("the limit of memory gives one verdict", function()
   end)
 end)
 
-describe("the limit of a block gives one verdict", function()
+describe("the limit of a block gives the same outcome", function()
   local BLOCK = { command_memory_max = 8 * MIB, block_bytes_max = 65536 }
 
   for _, body in ipairs {
@@ -240,7 +240,7 @@ describe("the limit of a block gives one verdict", function()
   end
 end)
 
-describe("the limit of steps gives one verdict", function()
+describe("the limit of steps gives the same outcome", function()
   local function sweep_steps(body, way, setting)
     sweep { body = body, way = way, settings = ROOMY, setting = setting or "command_steps_max",
       limit = "steps", low = 2000, high = 400000 }
@@ -294,7 +294,7 @@ describe("a table that cannot be stored for several reasons", function()
   end)
 end)
 
-describe("the limits of the stack give one verdict", function()
+describe("the limits of the stack give the same outcome", function()
   local registers = ("x, "):rep(150)
 
   for _, case in ipairs {

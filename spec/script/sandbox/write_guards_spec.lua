@@ -108,7 +108,7 @@ describe("compiled code", function()
       (support.failure(("command.n = 1\n"):rep(400) .. ("\n"):rep(300) .. "local x x.y = 1")))
   end)
 
-  it("is refused where a loop has no room for guards", function()
+  it("is refused where the guards make a loop too long", function()
     assert.equal("load:1: this block is too long: move parts of it into functions",
       support.value "return (select(2, load('for i = 1, 2 do ' .. ('x=1 '):rep(50000) .. 'end')))")
   end)

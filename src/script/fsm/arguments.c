@@ -7,8 +7,7 @@
  * contain only text, so text in the form of the declared number or boolean is converted. All arguments are optional,
  * and null means missing, except for the type "any". Commands without a declaration take any arguments.
  *
- * The registry has the names and types of each command and query as msgpack, which keeps them in order: so every node
- * reports the same of several mistakes.
+ * The declarations are kept as msgpack, which has them in order. So every node reports the same of several mistakes.
  */
 #include "script/fsm/internal.h"
 
@@ -19,7 +18,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define TEXT_SHOWN 40 /* bytes of a wrong value in an error */
+#define TEXT_SHOWN 40 /* An error shows so many bytes of a wrong value. */
 
 /* ---- types: each conversion pushes what the value on top stands for, or returns false. `text` is that value if it is
  * a string, and empty otherwise. ---- */
@@ -149,7 +148,7 @@ bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls)
     return true;
 }
 
-/* Describes the value on top in an error. */
+/* Pushes a description of the value on top, for an error. */
 static const char *push_shown(lua_State *L)
 {
     if (lua_type(L, -1) != LUA_TSTRING) return lua_pushfstring(L, "a %s", luaL_typename(L, -1));
@@ -158,7 +157,7 @@ static const char *push_shown(lua_State *L)
     return lua_pushfstring(L, "the text \"%s\"%s", value_push_text(L, shown), shown.size < text.size ? "..." : "");
 }
 
-/* Reports the first unknown name in order: Lua's tables have none. */
+/* Returns the error for the first unknown name in sorted order, which is the same on every node. */
 static const char *find_unknown(lua_State *L, const char *name, struct slice fields)
 {
     int arguments = lua_gettop(L);
@@ -184,7 +183,7 @@ static const char *find_unknown(lua_State *L, const char *name, struct slice fie
     return lua_pushfstring(L, "%s has no argument '%s': it takes %s", name, first, lua_tostring(L, -1));
 }
 
-/* Checks and converts the arguments on top. Null: they are correct. */
+/* Checks and converts the arguments on top. Returns what is wrong, or null. */
 static const char *convert_all(lua_State *L, const char *name, struct slice fields)
 {
     int arguments = lua_gettop(L);

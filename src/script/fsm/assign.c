@@ -7,8 +7,8 @@
  * Afterwards the Lua table becomes the handle of what was built (fsm_adopt).
  *
  * The kind of a table decides whether clients get a JSON array or an object. A table that is stored with the keys 1..n
- * is an array, and any other is an object. A mark (values.h) overrides that. Lua writes an empty list as {} too, so an
- * empty table without a mark is undecided: it is an object, but becomes an array if its first key is appended.
+ * is an array, and any other is an object. A tag (values.h) overrides that. Lua writes an empty list as {} too, so an
+ * empty table without a tag is undecided: it is an object, but becomes an array if its first key is appended.
  */
 #include "script/fsm/internal.h"
 
@@ -17,17 +17,18 @@
 
 #include <stdlib.h>
 
-#define STACK_SLOTS 8 /* for each level of tables; fsm_adopt relies on them too */
+#define STACK_SLOTS 8 /* Each level of tables needs so many stack slots, here and in fsm_adopt. */
 
 struct builder {
     lua_State *L;
     uint64_t steps, steps_max;
-    uint64_t bytes, bytes_max; /* the size of the tables, as state_bytes counts it */
+    uint64_t bytes, bytes_max; /* The size of the tables, as state_bytes counts it. */
 };
 
 /* ---- building, without ever raising ---- */
 
-/* Counts the work: a table that contains the same table many times is small in Lua and large in the tree. */
+/* Counts steps, and returns false above the limit. A table that contains one table many times is small in Lua and large
+ * in the tree. */
 static bool spend(struct builder *builder, size_t bytes)
 {
     builder->steps += FSM_ITEM_STEPS + bytes / BYTES_PER_STEP;
@@ -50,7 +51,8 @@ static bool add_bytes(struct builder *builder, uint64_t bytes)
     return builder->bytes <= builder->bytes_max;
 }
 
-/* Null, and nothing is spent: not a record, or too many steps. Costs the same steps as build_keys. */
+/* Builds a small table without nested tables in its packed form, for the same steps as build_keys. Returns null, and
+ * spends nothing, for any other table or if the steps run out. */
 static struct state_table *build_record(struct builder *builder, int at, enum value_tag tag)
 {
     lua_State *L = builder->L;
@@ -96,7 +98,7 @@ static struct state_table *build_keys(struct builder *builder, int at, enum valu
     return table;
 }
 
-/* Null: the table is refused. `levels` is how many levels of tables it may have. */
+/* Returns null if the table is refused. It may have at most `levels` levels of tables. */
 static struct state_table *build(struct builder *builder, int at, unsigned levels)
 {
     lua_State *L = builder->L;
@@ -176,7 +178,7 @@ static void put(lua_State *L, struct state_table *table, struct state_key key, s
     fsm_charge_written(L, before);
 }
 
-/* Refuses 1 beside "1". */
+/* Raises for the key 1 if the table has the key "1", and the other way round. */
 static void refuse_duplicate(lua_State *L, const struct state_table *table, struct state_key key)
 {
     if (!state_has_json_duplicate(table, key)) return;

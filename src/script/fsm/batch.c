@@ -1,5 +1,5 @@
 /*
- * What the Redis door needs of the state machine: batches (base/types/batch.h), the table fsm.redis, and ctx.publish.
+ * What the Redis port needs of the state machine: batches (base/types/batch.h), the table fsm.redis, and ctx.publish.
  */
 #include "script/fsm/internal.h"
 
@@ -9,8 +9,8 @@
 
 #include <stdlib.h>
 
-/* A batch ends after a call that reaches one of these, or BATCH_REPLY_BYTES. All are frozen, as outcomes are. Releases
- * of Lua may count other steps, so an ordinary batch must reach its reads first. */
+/* A batch ends after a call that reaches one of these limits, or BATCH_REPLY_BYTES. Changing one changes the outcome of
+ * entries. Releases of Lua may count steps differently, so an ordinary batch must reach BATCH_READS first. */
 #define BATCH_READS 50000
 #define BATCH_STEPS 10000000
 #define BATCH_CALLS 8192
@@ -27,7 +27,7 @@ static bool read_call(struct mp_reader *reader, struct fsm_call *call, bool *que
            mp_skip(reader, &call->arguments) && (count == 4 || mp_skip(reader, &call->denied));
 }
 
-/* Redis has a code of its own for a script that does not end. */
+/* Replaces the reply of a call that has run out of steps by BUSY, Redis' code for a script that does not end. */
 static enum error_code write_busy(struct fsm *fsm, struct buffer *reply, size_t reply_start)
 {
     char text[FSM_MESSAGE_MAX];
@@ -79,7 +79,7 @@ static int compare_rows(const void *a, const void *b)
     return strcmp(((const struct fsm_redis *)a)->name, ((const struct fsm_redis *)b)->name);
 }
 
-/* A mistyped key would have no effect. */
+/* Returns false if the row has a mistyped key, which would have no effect. */
 static bool has_known_keys(lua_State *L, int row)
 {
     bool known = true;
@@ -90,7 +90,7 @@ static bool has_known_keys(lua_State *L, int row)
     return known;
 }
 
-/* Pops the row's value. Runs no code of the app. */
+/* Pops a value of fsm.redis into `row`, and returns whether it is valid. Runs no code of the app. */
 static bool read_row(lua_State *L, struct slice name, struct fsm_redis *row)
 {
     int value = lua_gettop(L);
@@ -121,7 +121,7 @@ static bool read_row(lua_State *L, struct slice name, struct fsm_redis *row)
     return valid;
 }
 
-/* Of several wrong rows, names the same one on every node. */
+/* Of several wrong rows, the error names the first in sorted order, so that all nodes agree. */
 void fsm_take_redis(lua_State *L, int module)
 {
     struct buffer *rows = &fsm_of(L)->redis;

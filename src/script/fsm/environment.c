@@ -17,14 +17,14 @@
 static const char *const libraries[] = {"moonclave", "string",  "table", "math",      "utf8", "os",
                                         "io",        "package", "debug", "coroutine", NULL};
 
-struct absent {
-    const char *library; /* null: a global */
-    const char *names;   /* null: every missing function */
+struct hint {
+    const char *library; /* It is null for a global. */
+    const char *names;   /* It is null for every missing function of the library. */
     const char *instead;
 };
 
-/* The first row that matches counts. */
-static const struct absent absent[] = {
+/* What to write instead of a missing function. The first row that matches counts. */
+static const struct hint hints[] = {
     {"os", "time, clock, date", "use ctx.time"},
     {"os", "getenv", "pass it in the app's config"},
     {"os", NULL, "a state machine has no world around it"},
@@ -52,11 +52,11 @@ static int base_log(lua_State *L)
     return 0;
 }
 
-/* math.random and ctx.random: (), (n), (m, n), (0), as in Lua. */
+/* Implements math.random and ctx.random, with the arguments of Lua's math.random. */
 int fsm_random(lua_State *L)
 {
     struct random *random = &fsm_of(L)->random;
-    if (state_reading) state_read_anything(); /* each entry has another seed */
+    if (state_reading) state_read_anything(); /* Each entry has another seed. */
     int count = lua_gettop(L);
     if (count == 0) {
         lua_pushnumber(L, random_unit(random));
@@ -66,7 +66,7 @@ int fsm_random(lua_State *L)
     lua_Integer low = count == 2 ? luaL_checkinteger(L, 1) : 1, high = luaL_checkinteger(L, count);
     bool any = count == 1 && high == 0;
     luaL_argcheck(L, any || low <= high, count, "interval is empty");
-    uint64_t span = (uint64_t)high - (uint64_t)low + 1; /* 0: all integers */
+    uint64_t span = (uint64_t)high - (uint64_t)low + 1; /* A span of 0 means all integers. */
     uint64_t drawn = span ? random_below(random, span) : random_next(random);
     lua_pushinteger(L, (lua_Integer)(any ? drawn : (uint64_t)low + drawn));
     return 1;
@@ -112,7 +112,7 @@ static int base_require(lua_State *L)
                            loads ? NULL : "while a command runs: require modules at the top of the file");
 }
 
-/* Searches the stack: a counter would be wrong after an error in pcall(require, ...). */
+/* Is a module of the app being loaded? This searches the stack: a counter would be wrong after pcall(require, ...). */
 static bool in_module(lua_State *L)
 {
     lua_Debug frame;
@@ -128,18 +128,18 @@ static bool in_module(lua_State *L)
     return found;
 }
 
-/* ---- what is not there ---- */
+/* ---- missing and read-only names ---- */
 
-/* __index of a library (its name is the upvalue; nil: the globals): a missing function raises an error. For modules
- * that are being loaded it is nil, so that they can test for it: "unpack or table.unpack". */
+/* The __index of a library, whose name is the upvalue, or of the globals. It raises for a function in `hints`. A
+ * module that is being loaded gets nil instead, so that it can test for the function: "unpack or table.unpack". */
 static int explain_missing(lua_State *L)
 {
     if (in_module(L)) return 0;
     const char *library = lua_tostring(L, lua_upvalueindex(1));
     if (lua_type(L, 2) != LUA_TSTRING) return 0;
     const char *name = lua_tostring(L, 2);
-    for (size_t i = 0; i < sizeof absent / sizeof *absent; i++) {
-        const struct absent *row = &absent[i];
+    for (size_t i = 0; i < sizeof hints / sizeof *hints; i++) {
+        const struct hint *row = &hints[i];
         if ((row->library == NULL) != (library == NULL)) continue;
         if (library && strcmp(row->library, library) != 0) continue;
         if (row->names && !slice_is_listed(slice_text(name), row->names)) continue;
@@ -149,7 +149,7 @@ static int explain_missing(lua_State *L)
     return 0;
 }
 
-/* While modules load, they may add what a library (the upvalue) lacks: "if not package.searchpath then ...". */
+/* The __newindex of a library, which is the upvalue. A module that is being loaded may add what the library lacks. */
 static int change_library(lua_State *L)
 {
     lua_settop(L, 3);

@@ -1,7 +1,7 @@
 /*
  * The reply of a failed command: code, message, traceback. It must be the same on every node, so it has no addresses
  * and nothing in the order of a Lua table. When memory runs out it names no line, because the line at which the census
- * falls due may have nothing to do with the cause.
+ * happens may have nothing to do with the cause.
  */
 #include "script/fsm/internal.h"
 
@@ -45,7 +45,7 @@ int fsm_trace(lua_State *L)
     buffer_clear(&fsm->traceback);
     for (int level = 1; level <= TRACE_LEVELS_MAX && lua_getstack(L, level, &frame); level++) {
         lua_Debug outer;
-        if (!lua_getstack(L, level + 1, &outer)) break; /* the VM's */
+        if (!lua_getstack(L, level + 1, &outer)) break; /* The outermost frame belongs to the VM. */
         trace_frame(&fsm->traceback, L, &frame);
     }
     return 1;
@@ -59,7 +59,7 @@ static const char *error_field(lua_State *L, int at, const char *name)
     return NULL;
 }
 
-/* Calls no Lua function: the VM may be at its limits. */
+/* This calls no Lua function, because the VM may be at its limits. */
 const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
 {
     const struct budget *budget = &fsm->budget;
@@ -76,7 +76,7 @@ const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
         break;
     case BUDGET_MEMORY:
         snprintf(text, FSM_MESSAGE_MAX, "more than %" PRIu64 " bytes of memory (%s_memory_max)", budget->memory_max,
-                 budget->whose);
+                 budget->setting_prefix);
         break;
     case BUDGET_BLOCK:
         snprintf(text, FSM_MESSAGE_MAX, "a string of more than %" PRIu64 " bytes (block_bytes_max)", budget->block_max);
@@ -93,10 +93,10 @@ const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
 struct slice fsm_traceback(const struct fsm *fsm)
 {
     if (fsm->traceback.size == 0) return (struct slice){0};
-    return slice_of(fsm->traceback.data + 1, fsm->traceback.size - 1); /* after the first line end */
+    return slice_of(fsm->traceback.data + 1, fsm->traceback.size - 1); /* The first byte is a newline. */
 }
 
-/* {"code", "message", "traceback"} */
+/* Appends a map with "code", "message" and perhaps "traceback". */
 void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
 {
     char text[FSM_MESSAGE_MAX];

@@ -1,9 +1,9 @@
 /*
  * Keys that expire: expire(t, key, time) and expires(t, key).
  *
- * The annex (fsm_timers.c) has each expiry under the path of its key: all keys from the root on, as msgpack. So the
- * expiries within a table are those whose paths begin with the table's path. When a table moves or is copied, they
- * are gathered, and then planted under the new path.
+ * The system root (timers.c) has each expiry under the path of its key: all keys from the root on, as msgpack. So the
+ * expiries within a table are those whose paths begin with the table's path. When a table moves or is copied, they are
+ * copied to fsm->carried, and then set under the new path.
  *
  * A table that a command has taken out of the state may come back. Meanwhile its expiries are in fsm->detached, under a
  * path that begins with the table's address.
@@ -15,8 +15,8 @@
 
 #include <assert.h>
 
-#define DETACHED     0xc1 /* the first byte of such a path; msgpack never uses it */
-#define EXPIRY_BYTES 64   /* charged for each expiry that moves, besides its path */
+#define DETACHED     0xc1 /* Such a path begins with this byte, which msgpack never uses. */
+#define EXPIRY_BYTES 64   /* Each expiry that moves is charged as so many bytes, plus its path. */
 
 /* ---- paths ---- */
 
@@ -38,7 +38,7 @@ static void write_path(const struct state_table *table, struct buffer *out)
     }
 }
 
-/* Sets fsm->path. A null key: the path of the table itself. */
+/* Sets fsm->path to the path of a key, or of the table itself if the key is null, and returns it. */
 static struct slice find_path(struct fsm *fsm, const struct state_table *table, const struct state_key *key)
 {
     buffer_clear(&fsm->path);
@@ -61,7 +61,8 @@ static bool is_detached(struct slice path)
     return path.size > 0 && *path.data == DETACHED;
 }
 
-static struct state_table *expiries_of(const struct fsm *fsm, struct slice path) /* null: it has no expiries yet */
+/* Returns the table that holds the expiry of this path, or null if that table does not exist yet. */
+static struct state_table *expiries_of(const struct fsm *fsm, struct slice path)
 {
     return is_detached(path) ? fsm->detached : timers_part(fsm, PART_EXPIRIES);
 }
@@ -77,7 +78,7 @@ static void enqueue(struct fsm *fsm, struct slice path, struct state_value time,
     state_put(fsm->state, timers_part(fsm, PART_QUEUE), state_key_string(buffer_slice(&fsm->scratch)), value);
 }
 
-/* A nil time removes the expiry. */
+/* Sets the expiry of a path. A nil time removes it. */
 static void set(struct fsm *fsm, struct slice path, struct state_value time)
 {
     const struct state_table *expiries = expiries_of(fsm, path);
@@ -106,7 +107,7 @@ static void copy_below(struct fsm *fsm)
     }
 }
 
-/* Sets or removes the carried expiries from byte `from` on, below fsm->path. `positions`: the new positions of the
+/* Sets or removes the carried expiries from byte `from` on, below fsm->path. `positions` has the new positions of the
  * first `count` elements of a list. Returns the bytes to charge, and stops when they exceed `bytes_max`. */
 static uint64_t place_carried(struct fsm *fsm, size_t from, bool removes, const uint32_t *positions, uint32_t count,
                               uint64_t bytes_max)

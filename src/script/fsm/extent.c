@@ -1,7 +1,7 @@
 /*
- * The size of a value before it is made in Lua. No tick falls within a C function, so the two that can make a value of
- * any size out of little are judged before they begin: unpacking the arguments, and copy(t). Also the price of
- * a value that is refused.
+ * Measures values before they are made in Lua. No tick falls within a C function, and two of them can make a huge value
+ * from a small one: unpacking the arguments, and copy(t). So these are checked before they begin. This file also
+ * computes the steps that a refused value costs.
  */
 #include "script/fsm/internal.h"
 
@@ -10,8 +10,8 @@
 #include "script/values.h"
 #include "state/readers.h"
 
-#define BYTES_MAX ((uint64_t)1 << 40) /* more than any limit; larger sums stay at this */
-#define HEIGHTS   256                 /* more than any height */
+#define BYTES_MAX ((uint64_t)1 << 40) /* This is above every limit. Larger sums are cut to it. */
+#define HEIGHTS   256                 /* This is above the height of every value. */
 
 /* Strings are left out: they take about as much as their bytes, and are charged. */
 void fsm_check_unpacked(lua_State *L, struct slice bytes)
@@ -29,83 +29,83 @@ void fsm_check_unpacked(lua_State *L, struct slice bytes)
 
 /* ---- refused values ---- */
 
-struct survey {
+struct price {
     lua_State *L;
     uint64_t steps, steps_max;
-    const void *path[VALUE_DEPTH_MAX]; /* the tables around the present one */
+    const void *path[VALUE_DEPTH_MAX]; /* The tables that contain the current one. */
     bool has_cycle;
 };
 
-static void survey_value(struct survey *survey, int at, int depth);
+static void price_value(struct price *price, int at, int depth);
 
-static void survey_stored(struct survey *survey, const struct state_table *table)
+static void price_stored(struct price *price, const struct state_table *table)
 {
     if (state_reading) state_read_deep(table);
-    survey->steps += state_weight_deep(table) / BYTES_PER_STEP;
+    price->steps += state_weight_deep(table) / BYTES_PER_STEP;
 }
 
 /* A link is followed through the handle of its target. */
-static void survey_handle(struct survey *survey, int at, int depth)
+static void price_handle(struct price *price, int at, int depth)
 {
-    lua_State *L = survey->L;
+    lua_State *L = price->L;
     const struct state_table *table = fsm_check_table(L, at);
     if (!fsm_check_handle(L, at)->has_links) {
-        survey_stored(survey, table);
+        price_stored(price, table);
         return;
     }
-    survey->steps += state_weight(table) / BYTES_PER_STEP;
+    price->steps += state_weight(table) / BYTES_PER_STEP;
     struct state_cursor cursor;
     struct state_key key;
     struct state_value value;
     state_scan(&cursor, table, NULL);
-    while (survey->steps <= survey->steps_max && state_scan_next(&cursor, &key, &value)) {
-        survey->steps += FSM_ITEM_STEPS;
+    while (price->steps <= price->steps_max && state_scan_next(&cursor, &key, &value)) {
+        price->steps += FSM_ITEM_STEPS;
         if (value.type != STATE_TABLE) continue;
         if (!fsm_handle_of(fsm_of(L), value.table)) {
-            survey_stored(survey, value.table);
+            price_stored(price, value.table);
             continue;
         }
         fsm_push_table(fsm_of(L), value.table);
-        survey_value(survey, lua_gettop(L), depth + 1);
+        price_value(price, lua_gettop(L), depth + 1);
         lua_pop(L, 1);
     }
 }
 
-static void survey_table(struct survey *survey, int at, int depth)
+static void price_table(struct price *price, int at, int depth)
 {
-    lua_State *L = survey->L;
+    lua_State *L = price->L;
     int top = lua_gettop(L);
-    for (lua_pushnil(L); survey->steps <= survey->steps_max && lua_next(L, at); lua_pop(L, 1)) {
-        survey->steps += FSM_ITEM_STEPS + (lua_type(L, -2) == LUA_TSTRING ? lua_rawlen(L, -2) / BYTES_PER_STEP : 0);
-        survey_value(survey, top + 2, depth + 1);
+    for (lua_pushnil(L); price->steps <= price->steps_max && lua_next(L, at); lua_pop(L, 1)) {
+        price->steps += FSM_ITEM_STEPS + (lua_type(L, -2) == LUA_TSTRING ? lua_rawlen(L, -2) / BYTES_PER_STEP : 0);
+        price_value(price, top + 2, depth + 1);
     }
     lua_settop(L, top);
 }
 
-static void survey_value(struct survey *survey, int at, int depth)
+static void price_value(struct price *price, int at, int depth)
 {
-    lua_State *L = survey->L;
-    if (lua_type(L, at) == LUA_TSTRING) survey->steps += lua_rawlen(L, at) / BYTES_PER_STEP;
+    lua_State *L = price->L;
+    if (lua_type(L, at) == LUA_TSTRING) price->steps += lua_rawlen(L, at) / BYTES_PER_STEP;
     if (depth == VALUE_DEPTH_MAX || !(lua_istable(L, at) || sandbox_is_handle(L, at))) return;
-    survey->path[depth] = lua_topointer(L, at);
+    price->path[depth] = lua_topointer(L, at);
     for (int i = 0; i < depth; i++) {
-        if (survey->path[i] != survey->path[depth]) continue;
-        survey->has_cycle = true;
+        if (price->path[i] != price->path[depth]) continue;
+        price->has_cycle = true;
         return;
     }
     luaL_checkstack(L, 8, "in a nested table");
-    (sandbox_is_handle(L, at) ? survey_handle : survey_table)(survey, at, depth);
+    (sandbox_is_handle(L, at) ? price_handle : price_table)(price, at, depth);
 }
 
-/* A walk that fails stops at a place that differs between nodes. So the price is that of the whole value, which is a
- * sum and does not depend on the order. A walk may go round a cycle once for each level. */
+/* A walk that fails stops at a key that differs between nodes. So the price is that of the whole value, which is a sum
+ * and does not depend on the order. A walk may go round a cycle once for each level. */
 void fsm_charge_refused(lua_State *L, int at)
 {
     struct budget *budget = budget_of(L);
-    struct survey survey = {.L = L, .steps_max = budget->steps_left > 0 ? (uint64_t)budget->steps_left : 0};
-    survey_value(&survey, at, 0);
-    if (budget_take(budget, survey.steps * (survey.has_cycle ? VALUE_DEPTH_MAX : 1))) return;
-    budget_take(budget, survey.steps_max);
+    struct price price = {.L = L, .steps_max = budget->steps_left > 0 ? (uint64_t)budget->steps_left : 0};
+    price_value(&price, at, 0);
+    if (budget_take(budget, price.steps * (price.has_cycle ? VALUE_DEPTH_MAX : 1))) return;
+    budget_take(budget, price.steps_max);
     budget_interrupt(budget);
 }
 
@@ -116,8 +116,8 @@ struct extent {
     int height; /* levels of tables */
 };
 
-/* `known` is the stack index of a table with the extents of the tables that were met, because one table may stand in
- * very many places. It is nil until there is a table within another. The whole value is just below it. */
+/* `known` is the stack index of a cache of extents by table, because one table may occur very often in a value. The
+ * cache is nil until a nested table is met. The whole value is just below it on the stack. */
 static struct extent measure(lua_State *L, int at, int known, int depth);
 
 static void add(struct extent *extent, struct extent inner, bool has_integer_key)
@@ -183,7 +183,7 @@ static struct extent measure(lua_State *L, int at, int known, int depth)
     if (extent.height == 0 && depth < VALUE_DEPTH_MAX)
         extent = (sandbox_is_handle(L, at) ? measure_handle : measure_table)(L, at, known, depth);
     if (depth == VALUE_DEPTH_MAX || depth + extent.height > VALUE_DEPTH_MAX) {
-        lua_settop(L, known); /* a census in the error's handler counts these slots */
+        lua_settop(L, known); /* A census in the error's handler would count these slots. */
         fsm_charge_refused(L, known - 1);
         luaL_error(L, "copy: the table is nested too deep, or within itself");
     }

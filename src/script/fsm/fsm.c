@@ -65,7 +65,7 @@ void fsm_push_context(lua_State *L)
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->context);
 }
 
-/* ---- life ---- */
+/* ---- creation and limits ---- */
 
 static int open_vm(lua_State *L)
 {
@@ -191,7 +191,8 @@ static void encode_refusal(lua_State *L, int at, struct buffer *out)
     fsm_encode_plain(L, lua_gettop(L), out);
 }
 
-/* (error, call): turns a raised table with a code or an HTTP status into a refusal, as `return nil, err` is. */
+/* Gets an error and the call. A raised table with a code or an HTTP status becomes a refusal, like `return nil,
+ * err`. */
 static int refuse_raised(lua_State *L)
 {
     struct fsm_call *call = lua_touserdata(L, 2);
@@ -220,7 +221,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
         lua_pushcfunction(L, refuse_raised);
         lua_insert(L, -2);
         lua_pushlightuserdata(L, call);
-        status = lua_pcall(L, 2, 0, 0); /* without the handler, which would replace the script's traceback */
+        status = lua_pcall(L, 2, 0, 0); /* The message handler would replace the script's traceback. */
     }
     numbers_use(outer);
     enum error_code code = fsm_run_ended(fsm, status);
@@ -320,7 +321,7 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     return ERROR_OK;
 }
 
-/* [name, arguments] */
+/* Reads the msgpack array [name, arguments]. Returns false if the body is anything else. */
 static bool read_body(struct slice body, struct fsm_call *call)
 {
     const struct mp_limits limits = {.depth = VALUE_DEPTH_MAX + 1, .elements = UINT64_MAX, .bytes = SIZE_MAX};
@@ -333,7 +334,7 @@ static bool read_body(struct slice body, struct fsm_call *call)
     return true;
 }
 
-/* One line, in the form of a handler's failure: `moonclave dev` reads both. */
+/* Logs one line, in the same form as a handler's failure, because `moonclave dev` reads both. */
 static void log_failure(struct fsm *fsm, struct slice name)
 {
     char text[FSM_MESSAGE_MAX];
@@ -350,7 +351,7 @@ static void log_failure(struct fsm *fsm, struct slice name)
     buffer_deinit(&line);
 }
 
-static enum error_code answer(struct fsm_call *call, enum fsm_mode mode)
+static enum error_code run_call(struct fsm_call *call, enum fsm_mode mode)
 {
     struct fsm *fsm = call->fsm;
     size_t before = call->reply->size;
@@ -368,7 +369,7 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
     struct fsm *fsm = call->fsm;
     size_t reply_start = call->reply->size;
     state_begin(fsm->state);
-    enum error_code code = answer(call, FSM_COMMAND);
+    enum error_code code = run_call(call, FSM_COMMAND);
     bool stopped = code == ERROR_COMMAND_FAILED && fsm->budget.stop == BUDGET_STATE;
     if (stopped || (code == ERROR_OK && fsm_is_full(fsm, before))) {
         char text[FSM_MESSAGE_MAX];
@@ -387,12 +388,12 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
 
 enum error_code fsm_call_query(struct fsm_call *call)
 {
-    enum error_code code = answer(call, FSM_QUERY);
+    enum error_code code = run_call(call, FSM_QUERY);
     state_pack(call->fsm->state, RECORDS_UNPACKED);
     return code;
 }
 
-/* `before`: null for a query. */
+/* Runs a command, or a query if `before` is null. */
 static enum error_code call_body(struct fsm *fsm, struct slice body, const uint64_t *before, struct buffer *reply)
 {
     struct fsm_call call = {.fsm = fsm, .reply = reply};

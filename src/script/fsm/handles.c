@@ -15,7 +15,7 @@
 #include "script/sandbox/write_guards/census.h"
 #include "script/tree.h"
 
-#define ANCHORS_KEPT 64 /* A command with more handles leaves no userdata for the next one. */
+#define ANCHORS_KEPT 64 /* After a command with more handles, the anchors are not kept for reuse. */
 
 void fsm_handles_open(struct fsm *fsm)
 {

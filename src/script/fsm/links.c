@@ -1,12 +1,12 @@
 /*
- * Links: one table in several places of the state, while a command runs.
+ * Links: one table under several keys of the state, while a command runs.
  *
- * The state is a tree, so a table has one place in it. When a script assigns a table of the state to another place,
- * that place gets a link: a placeholder table that scripts never see, because reading it gives the target. So a write
- * reaches all places, as in Lua, and a swap copies nothing.
+ * The state is a tree, so a table has one parent. When a script assigns a table of the state to another key, that key
+ * gets a link: a placeholder table that scripts never see, because reading it gives the target. So a write shows under
+ * all keys, as in Lua, and a swap copies nothing.
  *
  * When the command has succeeded, each link that is still in the tree is resolved. If the target has been taken out of
- * the tree, it moves to the link's place. Otherwise that place gets a copy.
+ * the tree, it replaces the link. Otherwise a copy replaces the link.
  */
 #include "script/fsm/internal.h"
 
@@ -35,7 +35,7 @@ static struct state_table *copy_within_limits(lua_State *L, const struct state_t
     return state_copy(table);
 }
 
-/* Returns false if the tables would be nested too deep. Every cycle ends that way. */
+/* Replaces a link by its target or a copy. Returns false if the tables would be nested too deep, as in every cycle. */
 static bool resolve(lua_State *L, const struct fsm_handle *link, unsigned depth)
 {
     struct fsm *fsm = fsm_of(L);

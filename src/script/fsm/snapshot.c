@@ -1,9 +1,6 @@
 /*
  * Snapshots: the state as bytes, written while commands continue. Restoring one takes a new VM, loads the app's code
  * without its init, and builds the tree from the bytes without running Lua.
- *
- * Data that a script keeps outside of `state` (a local of its module that a command changes) is neither in snapshots
- * nor in hashes.
  */
 #include "script/fsm/internal.h"
 
@@ -35,7 +32,7 @@ static void snapshot_end(void *context)
     fsm->snapshot = NULL;
 }
 
-/* Loads without limits: the app did load once, and if the limits have become smaller since, the restored node would
+/* Loads the app without limits. It did load once, and if the limits have become smaller since, the restored node would
  * stop while the others continue. */
 static enum error_code restore_begin(void *context, const struct machine_entry *entry, struct slice bundle,
                                      struct error *error)
@@ -71,14 +68,14 @@ static enum error_code restore_finish(void *context, const struct machine_entry 
     return code;
 }
 
-/* ---- another app and state in place of these ---- */
+/* ---- restoring another app and state in the background ---- */
 
 /*
- * Restoring another app and state in the background. The new state is built beside the current one, which stays in use.
+ * The new state is built beside the current one, which stays in use.
  * The code is first loaded in a temporary VM, so that stage_take cannot fail halfway: it loads the same code again.
  */
 
-#define SWEEP_KEYS 1024 /* per call: under a millisecond */
+#define SWEEP_KEYS 1024 /* stage_sweep frees so many keys per call, in under a millisecond. */
 
 static enum error_code stage_begin(void *context, const struct settings *settings, const struct machine_entry *entry,
                                    struct slice bundle, struct error *error)
@@ -138,7 +135,7 @@ static enum error_code stage_take(void *context, const struct settings *settings
     fsm_reset(fsm);
     fsm_set_limits(fsm, settings);
     code = fsm_load(fsm, entry, bundle, NULL, error);
-    assert(code == ERROR_OK || code == ERROR_INTERNAL); /* it did load in stage_begin */
+    assert(code == ERROR_OK || code == ERROR_INTERNAL); /* The app did load in stage_begin. */
     state_free(fsm->state);
     fsm->state = next;
     fsm->entry = *last;
@@ -164,7 +161,7 @@ static bool sweep_key(struct state *state)
     }
 }
 
-/* Deletes from the end, which is cheapest. */
+/* Frees a part of the replaced state. It deletes from the end, which is cheapest. */
 static bool stage_sweep(void *context)
 {
     struct fsm *fsm = context;

@@ -1,5 +1,5 @@
 /*
- * `state` as a script sees it: each table of the tree is a handle (fsm_handles.c), which behaves like a Lua table.
+ * `state` as a script sees it: each table of the tree is a handle (handles.c), which behaves like a Lua table.
  * Until the command ends, a deleted or replaced table keeps its contents and belongs to the script: it can be read,
  * changed, returned and put back.
  */
@@ -16,7 +16,6 @@ struct state_table *fsm_table_of(lua_State *L, int at)
     return fsm_check_handle(L, at)->table;
 }
 
-/* For a live query, this counts as reading all keys of the table. */
 struct state_table *fsm_check_table(lua_State *L, int at)
 {
     struct state_table *table = fsm_table_of(L, at);
@@ -31,7 +30,7 @@ struct state_table *fsm_check_writable(lua_State *L, int at)
     return table;
 }
 
-/* ---- values out ---- */
+/* ---- values for Lua ---- */
 
 void fsm_push_value(struct fsm *fsm, struct state_value value)
 {
@@ -97,7 +96,7 @@ static void copy_value(lua_State *L, int at, int depth)
     }
 }
 
-/* copy(value): pushes the value; a table as a plain Lua table with the same contents. */
+/* Implements copy(value). A table or handle becomes a plain Lua table with the same contents. */
 int fsm_copy(lua_State *L)
 {
     luaL_checkany(L, 1);
@@ -134,9 +133,9 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
     return true;
 }
 
-/* ---- a table's manners ---- */
+/* ---- metamethods ---- */
 
-/* These three are also rawget, rawset and rawlen. */
+/* These are also rawget, rawset and rawlen of a handle. */
 INLINE_CALLS int fsm_handle_index(lua_State *L)
 {
     struct state_table *table = fsm_table_of(L, 1);
@@ -173,12 +172,12 @@ int fsm_handle_length(lua_State *L)
     return 1;
 }
 
-/* ---- walks ---- */
+/* ---- iterators ---- */
 
 /* The iterator's upvalues are a walk, the handle, and the options, whose strings the walk borrows. */
 struct walk {
     struct state_cursor cursor;
-    struct tree_range options; /* its limit counts down */
+    struct tree_range options; /* Its limit counts down. */
 };
 
 static int walk_next(lua_State *L)
@@ -198,7 +197,7 @@ static int walk_next(lua_State *L)
     return 2;
 }
 
-/* The iterator of pairs has its last key in place of the options. Other arguments are passed on to next. */
+/* The iterator of pairs. Its third upvalue is its last key. A call with other arguments is passed on to next. */
 static int pairs_next(lua_State *L)
 {
     lua_settop(L, 2);
@@ -209,7 +208,7 @@ static int pairs_next(lua_State *L)
     return 2;
 }
 
-/* Stack: 1 the handle, 2 nil or the options, 3 the walk. */
+/* Pushes an iterator. The stack has the handle, the options or nil, and the walk. */
 static void push_walk(lua_State *L, struct walk *walk, const struct state_range *range, lua_CFunction step)
 {
     state_scan(&walk->cursor, fsm_table_of(L, 1), range);
@@ -236,7 +235,7 @@ static int handle_pairs(lua_State *L)
     return 2;
 }
 
-/* next(handle, key or nil) */
+/* Implements next(handle, key). */
 static int handle_next(lua_State *L)
 {
     struct state_table *table = fsm_check_table(L, 1);

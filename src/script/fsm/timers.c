@@ -1,6 +1,6 @@
 /*
- * Timers: ctx.at, ctx.after, ctx.every and ctx.cancel. They share one queue with the expiries (fsm_expiry.c), in the
- * annex of the state. The annex is a list, and its form is frozen:
+ * Timers: ctx.at, ctx.after, ctx.every and ctx.cancel. They share one queue with the expiries (expiry.c), in the system
+ * root of the state. That root is a list. Snapshots contain it, so its format must not change:
  *
  *   1  queue      time, 'K', path -> true;  time, 'T', id -> due, period, [command, argument]
  *   2  timers     -id -> time. Negative, because deleting the first of the keys 1..n moves all the others
@@ -20,12 +20,12 @@
 
 #define TIME_MAX   ((UINT64_C(1) << 53) - 1) /* JSON keeps these numbers exact */
 #define TIMER_KEY  17
-#define TIMER_HEAD 16 /* due and period */
+#define TIMER_HEAD 16 /* A stored timer begins with its due time and its period. */
 
-#define PAUSE_MIN_MS 1000 /* of a timer that waits for room */
+#define PAUSE_MIN_MS 1000 /* A timer that finds the state full is retried after a pause between these two. */
 #define PAUSE_MAX_MS 60000
 
-/* ---- the annex ---- */
+/* ---- the system root ---- */
 
 struct state_table *timers_part(const struct fsm *fsm, enum timers_part part)
 {
@@ -48,7 +48,7 @@ static uint64_t get_sorted(const uint8_t *at)
     return __builtin_bswap64(get_u64(at));
 }
 
-/* A nil value removes the timer. */
+/* Stores a timer in the queue and under its id. A nil value removes the timer. */
 static void store(struct fsm *fsm, uint64_t id, uint64_t time_ms, struct state_value value)
 {
     uint8_t key[TIMER_KEY] = {[8] = 'T'};
@@ -59,7 +59,7 @@ static void store(struct fsm *fsm, uint64_t id, uint64_t time_ms, struct state_v
               value.type == STATE_NIL ? value : state_integer((int64_t)time_ms));
 }
 
-/* The time of the queue's first element. */
+/* Gets the first element of the queue and returns its time, or returns MACHINE_NEVER. */
 static uint64_t peek(const struct fsm *fsm, struct state_key *key, struct state_value *value)
 {
     const struct state_table *queue = timers_part(fsm, PART_QUEUE);
@@ -85,14 +85,14 @@ static struct fsm *check_changing(lua_State *L)
     return fsm_of(L);
 }
 
-/* (value, buffer) */
+/* Gets a value and a buffer. */
 static int encode_protected(lua_State *L)
 {
     fsm_encode_plain(L, 1, lua_touserdata(L, 2));
     return 0;
 }
 
-/* As fsm_encode_plain, but a failure is charged, because the script can catch it. */
+/* Works like fsm_encode_plain, but a failure is charged, because the script can catch it. */
 static void encode_arguments(lua_State *L, int at, struct buffer *out)
 {
     lua_pushcfunction(L, encode_protected);
@@ -105,8 +105,8 @@ static void encode_arguments(lua_State *L, int at, struct buffer *out)
     sandbox_raise(L, lua_tostring(L, -1));
 }
 
-/* Stack: 2 the command's name, 3 its argument. A timer that is set by a timer waits for a later millisecond, so that
- * every entry comes to an end. */
+/* The command's name is at 2, and its argument at 3. A timer that is set by a timer waits for a later millisecond, so
+ * that every entry comes to an end. */
 static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
 {
     struct fsm *fsm = check_changing(L);
@@ -205,8 +205,8 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     store(fsm, timer->id, next_ms, state_string(buffer_slice(&fsm->fired)));
 }
 
-/* A full state is not the timer's fault, and no client would repeat its command. So the timer in fsm->fired is set
- * again, unless it is periodic. It waits as long as it is late, which doubles the pauses. */
+/* Sets the timer in fsm->fired again after its command has found the state full, because no client would retry it. A
+ * periodic timer is set already. The pause is as long as the timer is late, so the pauses double. */
 static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint64_t now_ms)
 {
     if (get_sorted(fsm->fired.data + 8) != 0) return;
@@ -218,7 +218,7 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     state_commit(fsm->state);
 }
 
-/* Two transactions: the timer is spent even if its command fails. */
+/* This makes two transactions, so that the timer is removed even if its command fails. */
 static enum error_code machine_fire(void *context, const struct machine_entry *entry, bool skip,
                                     struct machine_timer *timer, struct buffer *reply)
 {
@@ -242,7 +242,7 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
         reply_write_error(reply, ERROR_COMMAND_FAILED, "an operator skipped the entry, which ends this timer");
         return ERROR_COMMAND_FAILED;
     }
-    const struct machine_entry last = fsm->entry; /* queries see the entry that snapshots keep */
+    const struct machine_entry last = fsm->entry; /* Queries must see the entry that snapshots keep. */
     const struct machine_entry own = {.index = entry->index,
                                       .term = entry->term,
                                       .time_ms = entry->time_ms,

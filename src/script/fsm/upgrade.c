@@ -7,9 +7,8 @@
  * queries wait meanwhile. If everything succeeds, the new VM replaces the old one, which is closed. Otherwise the
  * transaction is rolled back; the old VM was never changed.
  *
- * The VM that ran migrate is closed too, and a third one, which has only loaded the same code, is used instead. Data
- * that migrate leaves in a local of its module is not in snapshots, so a node restored from one would behave
- * differently.
+ * The VM that ran migrate is closed too, and a third one, which has only loaded the same code, is used instead. So the
+ * node continues with the same VM as a node that is restored from a snapshot.
  */
 #include "script/fsm/internal.h"
 
@@ -20,16 +19,16 @@
 #include <inttypes.h>
 
 struct fsm_upgrade {
-    struct fsm_call call; /* first: functions that run in `next` get a pointer to it */
+    struct fsm_call call; /* It is first, so that functions in `next` find the upgrade through it. */
     struct fsm *next;
-    struct fsm *fresh;           /* the VM to use after migrate; null: use `next` */
-    lua_State *main, *coroutine; /* of `next`; coroutine is null if migrate does not run */
-    struct state *own;           /* next's own state while it borrows the current one */
+    struct fsm *fresh;           /* The VM to use after migrate; null: `next` is used. */
+    lua_State *main, *coroutine; /* The threads of `next`. The coroutine is null if migrate does not run. */
+    struct state *own;           /* The state of `next`, while that VM borrows the current one. */
     int64_t from_version;
-    uint64_t bytes; /* of the state before the upgrade */
+    uint64_t bytes; /* The size of the state before the upgrade. */
 };
 
-/* ---- in the coroutine: 1 is the upgrade, 2 the message handler ---- */
+/* ---- in the coroutine, whose stack begins with the upgrade and the message handler ---- */
 
 /* migrate returns the state that it was given, or a table that replaces it. */
 static int take_result(lua_State *L)
@@ -43,7 +42,7 @@ static int take_result(lua_State *L)
     return 0;
 }
 
-/* Returns the error, if any, and the status. */
+/* The continuation of run_migrate. It returns the error, if there is one, and the status. */
 static int migrate_returned(lua_State *L, int status, lua_KContext context)
 {
     (void)context;
@@ -93,7 +92,7 @@ static enum error_code begin_migrate(struct fsm *fsm, struct error *error)
     next->state = fsm->state;
     budget->steps_max = next->settings.migrate_steps_max;
     budget->memory_max = next->settings.migrate_memory_max;
-    budget->whose = "migrate";
+    budget->setting_prefix = "migrate";
     budget->L = upgrade->coroutine;
     budget_begin(budget);
     state_begin(next->state);
@@ -108,11 +107,11 @@ static void return_state(struct fsm_upgrade *upgrade)
     upgrade->own = NULL;
     budget->L = upgrade->main;
     budget->sliced = false;
-    budget->whose = "command";
+    budget->setting_prefix = "command";
     fsm_set_limits(upgrade->next, &upgrade->next->settings);
 }
 
-/* The error, if any, is on top of the coroutine's stack. */
+/* Commits or rolls back what migrate has done. The error, if there is one, is on top of the coroutine's stack. */
 static enum error_code end_migrate(struct fsm_upgrade *upgrade, int status, struct error *error)
 {
     struct fsm *next = upgrade->next;
@@ -154,7 +153,7 @@ static enum error_code step_migrate(struct fsm_upgrade *upgrade, uint64_t work_m
     return end_migrate(upgrade, status, error);
 }
 
-/* ---- two VMs change places ---- */
+/* ---- swapping two VMs ---- */
 
 /* Takes the VM of `from` with everything that belongs to it, except the state and its snapshots and restores. */
 static void take_vm(struct fsm *fsm, const struct fsm *from)
@@ -188,7 +187,7 @@ static enum error_code load_new_vm(const struct fsm *fsm, const struct machine_e
     return code;
 }
 
-/* Keeps the traceback for fsm_traceback. */
+/* Abandons a failed upgrade, and keeps its traceback for fsm_traceback. */
 static void fail(struct fsm *fsm, enum error_code code)
 {
     struct fsm *next = fsm->upgrade->next;

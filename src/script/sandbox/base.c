@@ -1,6 +1,6 @@
 /*
- * The base functions of a state machine that differ from Lua's own, which would reveal differences between nodes
- * (order, addresses, when memory is collected) or catch a spent budget. See sandbox.c.
+ * The base functions that differ from Lua's own, which would reveal differences between nodes (order, addresses, when
+ * memory is collected) or catch a spent budget.
  */
 #include "script/sandbox/sandbox.h"
 
@@ -29,7 +29,7 @@ int sandbox_raise(lua_State *L, const char *text)
 
 /* ---- order: pairs and next ---- */
 
-/* A key of a Lua table, for sorting. The table owns the string. `at` is the key's place in the list of keys. */
+/* A key of a Lua table, for sorting. The table owns the string. `at` is the key's index in the list of keys. */
 struct sort_key {
     enum { SORT_NUMBER, SORT_STRING, SORT_BOOLEAN } kind;
     uint32_t at;
@@ -44,7 +44,7 @@ struct sort_key {
     };
 };
 
-/* The walk of the table at `table` has stopped at a place that differs between nodes, so all keys are charged. */
+/* Raises for a key that has no order. Nodes may meet that key at different times, so all keys are charged. */
 static void refuse_key(lua_State *L, int table)
 {
     budget_charge(L, 4 * (uint64_t)value_count_keys(L, table));
@@ -52,7 +52,7 @@ static void refuse_key(lua_State *L, int table)
                   "only numbers, strings and booleans have one");
 }
 
-/* false: the value has no order. */
+/* Returns false if the value has no order. */
 static bool to_sort_key(lua_State *L, int at, struct sort_key *key)
 {
     switch (lua_type(L, at)) {
@@ -134,8 +134,8 @@ lua_Integer sandbox_push_keys(lua_State *L, int at)
     return count;
 }
 
-/* Upvalues: the table, its keys, the place of the last one. Skips keys that have been deleted since.
- * Lua's own iterator is `next`. So a call with another table or key than the last is passed on to next. */
+/* The iterator of pairs. Its upvalues are the table, its keys, and the index of the last key. It skips keys that have
+ * been deleted since. Lua's own iterator is `next`, so a call with another table or key is passed on to next. */
 static int pairs_step(lua_State *L)
 {
     lua_settop(L, 2);
@@ -188,7 +188,7 @@ int sandbox_next(lua_State *L)
     bool has_last = !lua_isnil(L, 2), found = false;
     uint64_t count = 0;
     if (has_last && !to_sort_key(L, 2, &last)) refuse_key(L, 1);
-    lua_pushnil(L); /* at 3: the least key so far */
+    lua_pushnil(L); /* Index 3 holds the smallest key so far. */
     lua_pushnil(L);
     for (; lua_next(L, 1); count++) {
         lua_pop(L, 1);
@@ -206,7 +206,7 @@ int sandbox_next(lua_State *L)
     return 2;
 }
 
-/* ---- kinds and texts ---- */
+/* ---- type and tostring ---- */
 
 static const char *type_name(lua_State *L, int at)
 {
@@ -222,7 +222,7 @@ static int base_type(lua_State *L)
     return 1;
 }
 
-/* tostring without addresses, and with one NaN. */
+/* Implements tostring without addresses, and with one text for NaN. */
 int sandbox_tostring(lua_State *L)
 {
     luaL_checkany(L, 1);
@@ -249,8 +249,8 @@ int sandbox_log_text(lua_State *L)
 
 /* ---- without metamethods ---- */
 
-/* The environment, the libraries and ctx are empty tables that show another table, so raw access to them goes through.
- * What a library lacks is nil to rawget: so modules can test for it. */
+/* The environment, the libraries and ctx are proxies, and raw access goes through them. rawget gives nil for a function
+ * that a library lacks, so that modules can test for it. */
 static int base_rawget(lua_State *L)
 {
     if (sandbox_is_handle(L, 1)) return budget_of(L)->handles->index(L);
@@ -303,12 +303,12 @@ static int base_rawlen(lua_State *L)
     return 1;
 }
 
-/* Gives nil for tables of the state and for marked tables: `setmetatable(copy, getmetatable(t))` must work, and all
- * commands share the metatables of marks. */
+/* Gives nil for handles and for tagged tables: `setmetatable(copy, getmetatable(t))` must work, and all commands share
+ * the metatables of tags. */
 static int base_getmetatable(lua_State *L)
 {
     luaL_checkany(L, 1);
-    bool hidden = lua_type(L, 1) == LUA_TNUMBER; /* frozen.c gives numbers a metatable */
+    bool hidden = lua_type(L, 1) == LUA_TNUMBER; /* The metatable of numbers belongs to the write guards. */
     if (hidden || sandbox_is_handle(L, 1) || value_has_own_tag(L, 1) || !lua_getmetatable(L, 1))
         lua_pushnil(L);
     else
@@ -395,7 +395,8 @@ static int base_load(lua_State *L)
     const char *name = luaL_optstring(L, 2, is_string ? text : "=(load)");
     budget_charge(L, size + strlen(name) / BYTES_PER_STEP);
     budget_retain(L, size * CENSUS_CODE);
-    if (CENSUS_STRING + strlen(name) > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK); /* even if Lua has it */
+    /* The name is checked here because Lua may have it already, and not allocate it. */
+    if (CENSUS_STRING + strlen(name) > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
     int status = bytecode_load(L, slice_of(text, size), name);
     budget_rethrow(L, status);
     if (status != LUA_OK) {
@@ -449,7 +450,7 @@ int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *
     return 1;
 }
 
-/* ---- by their names ---- */
+/* ---- the library ---- */
 
 void sandbox_base_functions(lua_State *L)
 {

@@ -9,16 +9,16 @@
 #include <time.h>
 
 #define SCRIPT_PARTS  5
-#define YOUNG_PERCENT 10     /* of growth between two collections */
-#define TIDY_BYTES    262144 /* less is not worth a full collection */
-#define CHARGED_MAX   16384  /* so many charged steps bring the next tick forward */
-#define CENSUS_BYTES  64     /* memory is judged every memory_max / CENSUS_BYTES steps ... */
-#define CENSUS_CALLS  64     /* ... but not before depth * depth / CENSUS_CALLS steps */
+#define YOUNG_PERCENT 10     /* Lua collects young objects after so much growth. */
+#define COLLECT_BYTES 262144 /* Less memory is not worth a full collection. */
+#define CHARGED_MAX   16384  /* So many charged steps make the next instruction tick. */
+#define CENSUS_BYTES  64     /* A census is due every memory_max / CENSUS_BYTES steps. */
+#define CENSUS_CALLS  64     /* A census also waits for depth * depth / CENSUS_CALLS steps. */
 
 void *heap_allocate(void *context, void *block, size_t old_size, size_t size)
 {
     struct heap *heap = context;
-    size_t before = block ? old_size : 0; /* without a block, old_size is a type */
+    size_t before = block ? old_size : 0; /* Without a block, old_size is the type of the new value. */
     if (size == 0) {
         memory_free(block);
         heap->used -= before;
@@ -36,61 +36,64 @@ uint64_t budget_cpu_ns(void)
     return (uint64_t)now.tv_sec * 1000000000 + (uint64_t)now.tv_nsec;
 }
 
-/* Returns the bytes that it has freed. Leaves the generational mode until the next command. */
+/* Makes a full collection, and returns the bytes that it has freed. The collector is generational, so that it frees
+ * garbage while that is still in the processor's cache. But in that mode Lua never shrinks a stack, so this function
+ * leaves the mode until the next command. */
 static uint64_t collect(struct budget *budget)
 {
     uint64_t before = budget->memory_used;
-    budget->tidy_from = 0;
+    budget->collect_at = 0;
     lua_gc(budget->L, LUA_GCINC, 0, 0, 0);
     lua_gc(budget->L, LUA_GCCOLLECT);
     return budget->memory_used < before ? before - budget->memory_used : 0;
 }
 
-/* Frees what a large command has left. */
-static void tidy(struct budget *budget)
+/* Frees what a large command has left, and returns to the generational mode. */
+static void collect_all(struct budget *budget)
 {
-    while (budget->memory_used > TIDY_BYTES && collect(budget) > TIDY_BYTES) continue;
+    while (budget->memory_used > COLLECT_BYTES && collect(budget) > COLLECT_BYTES) continue;
     lua_gc(budget->L, LUA_GCGEN, YOUNG_PERCENT, 0);
     budget->had_large_block = false;
-    budget->tidy_from = 2 * budget->memory_used + TIDY_BYTES;
+    budget->collect_at = 2 * budget->memory_used + COLLECT_BYTES;
 }
 
 /* ---- ticks ---- */
 
-/* Only the census decides. A small memory_used proves that the census would find too little, and so saves its time. A
- * node whose past makes memory_used large takes longer, and gives the same answer. */
+/* Only the census decides. A small memory_used proves that the census would pass, so it is skipped then. A node whose
+ * history makes memory_used large takes longer, and gives the same answer. */
 static bool holds_too_much(lua_State *L, struct budget *budget)
 {
     if (budget->retained > budget->memory_max) return true;
-    uint64_t room = budget->memory_max - budget->retained;
-    if (census_bytes_bound(budget->memory_used) > room) collect(budget);
-    return census_bytes_bound(budget->memory_used) > room && census_exceeds(L, room);
+    uint64_t bytes_max = budget->memory_max - budget->retained;
+    if (census_bytes_bound(budget->memory_used) > bytes_max) collect(budget);
+    return census_bytes_bound(budget->memory_used) > bytes_max && census_exceeds(L, bytes_max);
 }
 
 /* The census takes a time that grows with the square of the depth, so in a deep recursion it is made less often. */
 static bool is_census_due(lua_State *L, const struct budget *budget)
 {
     lua_Debug frame;
-    if (budget->unjudged < budget->memory_max / CENSUS_BYTES) return false;
-    return !lua_getstack(L, (int)fmin(sqrt((double)budget->unjudged * CENSUS_CALLS), CALLS_MAX), &frame);
+    if (budget->steps_since_census < budget->memory_max / CENSUS_BYTES) return false;
+    return !lua_getstack(L, (int)fmin(sqrt((double)budget->steps_since_census * CENSUS_CALLS), CALLS_MAX), &frame);
 }
 
 /* Takes the steps of one tick, and returns why the command must end. */
-static enum budget_stop judge(lua_State *L, struct budget *budget)
+static enum budget_stop check_limits(lua_State *L, struct budget *budget)
 {
     budget->steps_left -= STEPS_PER_TICK;
     budget->slice_left -= STEPS_PER_TICK;
-    budget->unjudged += STEPS_PER_TICK + budget->charged;
+    budget->steps_since_census += STEPS_PER_TICK + budget->charged;
     budget->charged = 0;
     if (budget->steps_left < 0) return BUDGET_STEPS;
     budget->ticked_in_script = budget->lua51;
     if (census_is_too_deep(L, budget->had_large_block)) return BUDGET_STACK;
     if (!is_census_due(L, budget)) return BUDGET_RUNS;
-    budget->unjudged = 0;
+    budget->steps_since_census = 0;
     return holds_too_much(L, budget) ? BUDGET_MEMORY : BUDGET_RUNS;
 }
 
-/* The error's position is on top. Other reasons than these two get their text from fsm_failure_text. */
+/* Raises the error of a spent budget, whose position is on top. The texts here are for the steps and the stack; the
+ * VM's owner replaces them for other reasons. */
 static int raise_spent(lua_State *L, const struct budget *budget)
 {
     if (budget->stop == BUDGET_STACK && budget->ticked_in_script)
@@ -103,7 +106,7 @@ static int raise_spent(lua_State *L, const struct budget *budget)
     else
         lua_pushfstring(L, "more than %I steps (%s%s_steps_max): is there an endless loop?",
                         (LUAI_UACINT)(budget->steps_max / (budget->in_script ? SCRIPT_PARTS : 1)),
-                        budget->in_script ? "a fifth of " : "", budget->whose);
+                        budget->in_script ? "a fifth of " : "", budget->setting_prefix);
     lua_concat(L, 2);
     return lua_error(L);
 }
@@ -111,7 +114,7 @@ static int raise_spent(lua_State *L, const struct budget *budget)
 static void tick(lua_State *L, lua_Debug *where)
 {
     struct budget *budget = budget_of(L);
-    if (budget->stop == BUDGET_RUNS) budget->stop = judge(L, budget);
+    if (budget->stop == BUDGET_RUNS) budget->stop = check_limits(L, budget);
     if (budget->stop == BUDGET_RUNS) {
         if (lua_gethookcount(L) != STEPS_PER_TICK) lua_sethook(L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
         if (budget->sliced && budget->slice_left <= 0 && lua_isyieldable(L)) lua_yield(L, 0);
@@ -128,13 +131,13 @@ void budget_interrupt(struct budget *budget)
     lua_sethook(budget->L, tick, LUA_MASKCOUNT, 1);
 }
 
-/* Much charged work may have taken much memory or stack, so the next instruction ticks. */
+/* Takes steps. After many charged steps the next instruction ticks, because that work may have taken much memory. */
 static void spend(struct budget *budget, uint64_t steps)
 {
-    bool was_little = budget->charged < CHARGED_MAX;
+    bool was_below = budget->charged < CHARGED_MAX;
     budget->steps_left -= (int64_t)steps;
     budget->charged += steps;
-    if ((was_little && budget->charged >= CHARGED_MAX) || budget->steps_left < 0) budget_interrupt(budget);
+    if ((was_below && budget->charged >= CHARGED_MAX) || budget->steps_left < 0) budget_interrupt(budget);
 }
 
 /* ---- the allocator ---- */
@@ -168,8 +171,8 @@ void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
 
 lua_State *budget_new_state(struct budget *budget)
 {
-    *budget =
-        (struct budget){.whose = "command", .steps_left = INT64_MAX, .memory_max = SIZE_MAX, .block_max = SIZE_MAX};
+    *budget = (struct budget){
+        .setting_prefix = "command", .steps_left = INT64_MAX, .memory_max = SIZE_MAX, .block_max = SIZE_MAX};
     budget->L = lua_newstate(budget_allocate, budget);
     assert(budget->L);
     *(struct budget **)lua_getextraspace(budget->L) = budget;
@@ -188,10 +191,10 @@ static enum budget_stop memory_stop(const struct budget *budget)
 /* Setting the hook also restarts Lua's count, so the ticks do not depend on the command before. */
 void budget_begin(struct budget *budget)
 {
-    if (budget->memory_used >= budget->tidy_from) tidy(budget);
+    if (budget->memory_used >= budget->collect_at) collect_all(budget);
     budget->commands++;
     budget->steps_left = (int64_t)budget->steps_max;
-    budget->charged = budget->unjudged = budget->retained = 0;
+    budget->charged = budget->steps_since_census = budget->retained = 0;
     budget->stop = BUDGET_RUNS;
     budget->block_refused = budget->compiling = false;
     lua_sethook(budget->L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);

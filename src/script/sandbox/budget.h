@@ -1,20 +1,17 @@
 /*
  * The budget of one command or query: steps, memory and stack, counted so that every node stops the command at the same
- * instruction. "One verdict on every node" in the README of this folder explains why each count is the same everywhere.
+ * instruction. The README of this folder explains why each count is the same everywhere.
  *
- * Steps: Lua's count hook ticks every STEPS_PER_TICK instructions. C functions that work for long charge by the byte or
- * the element. Every string longer than a name is charged when its block is allocated, because no tick sees the bytes
- * that `..` copies. A spent budget raises in every further instruction until the outermost call has ended: a pcall
- * cannot catch it.
+ * Steps: Lua's count hook runs ("ticks") every STEPS_PER_TICK instructions. C functions that work for long charge by
+ * the byte or the element. Every long string is charged when it is allocated, because no tick sees the bytes that `..`
+ * copies. A spent budget raises in every further instruction until the outermost call has ended, so a pcall cannot
+ * catch it.
  *
- * Memory and stack: ticks judge them by a census of the command's values (census.h), never by what Lua has allocated.
+ * Memory and stack: ticks check them by a census of the command's values (census.h), never by what Lua has allocated.
  * The allocator refuses only one thing: a string above block_max.
  *
- * The collector is generational, so it frees what the last commands have left while that is still in the processor's
- * cache. But in that mode Lua never shrinks a stack. So full collections are made in the other mode.
- *
- * If the system has no memory for a block, there is no verdict. The VM never gets memory again, and its caller must
- * stop the node (`exhausted`), whatever the script did.
+ * If the system has no memory for a block, the command has no outcome. The VM never gets memory again (`exhausted`),
+ * and its caller must stop the node, whatever the script did.
  */
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
 #define MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
@@ -27,9 +24,9 @@
 
 #define STEPS_PER_TICK 1000
 #define BYTES_PER_STEP 8
-#define RESULTS_MAX    100000 /* values that a C function may return */
+#define RESULTS_MAX    100000 /* A C function may return so many values. */
 
-/* STATE: the command adds more to the state than fits (fsm_failure.c) */
+/* Why a command was ended. BUDGET_STATE: it adds more to the state than state_bytes_max allows. */
 enum budget_stop {
     BUDGET_RUNS,
     BUDGET_STEPS,
@@ -42,29 +39,29 @@ enum budget_stop {
 
 struct budget {
     lua_State *L;
-    bool lua51;                            /* a script in Lua 5.1 runs (lua51.h) */
-    int frozen;                            /* the set of frozen.c, in the registry; 0: there is none yet */
-    const struct sandbox_handles *handles; /* null: scripts have no handles */
+    bool lua51;                            /* A script in Lua 5.1 is running. */
+    int frozen;                            /* The registry's reference to the frozen set, or 0. */
+    const struct sandbox_handles *handles; /* It is null if scripts have no handles. */
     uint64_t steps_max, memory_max, block_max;
-    const char *whose;      /* the first word of their settings' names: "command" */
-    uint64_t retained;      /* bytes that count as the command's memory until it ends */
-    uint64_t commands;      /* that have begun in this VM */
-    uint64_t metatables_of; /* the last of them that has added to the set of metatables.c */
+    const char *setting_prefix;  /* The limits' settings begin with it: "command". */
+    uint64_t retained;           /* These bytes count as memory until the command ends. */
+    uint64_t commands;           /* The number of commands that have begun in this VM. */
+    uint64_t metatables_command; /* The last command that has added to the set of metatables. */
     int64_t steps_left;
-    uint64_t charged;   /* steps that were charged since the last tick */
-    uint64_t unjudged;  /* steps since memory was judged */
-    int64_t slice_left; /* steps until a sliced coroutine yields */
+    uint64_t charged; /* The steps that were charged since the last tick. */
+    uint64_t steps_since_census;
+    int64_t slice_left; /* The steps until a sliced coroutine yields. */
     bool sliced;
-    bool in_script;        /* budget_begin_script */
-    bool ticked_in_script; /* the last tick fell in Lua 5.1 code, not in a function of the app */
-    bool compiling;        /* strings are not charged (bytecode.c) */
-    uint64_t memory_used;  /* by all blocks of the VM; it differs between nodes */
-    bool had_large_block;  /* since the last cleanup: Lua's stack may be large */
-    uint64_t tidy_from;    /* of memory_used: the next command begins with a full collection */
-    enum budget_stop stop; /* why the command was ended */
-    bool block_refused;    /* a string was above block_max */
-    bool exhausted;        /* the system had no memory; stays true */
-    uint64_t fail_in;      /* for tests: the system refuses this allocation, counted from now; 0: none */
+    bool in_script;        /* A client's script runs on its share of the steps. */
+    bool ticked_in_script; /* The last tick fell in Lua 5.1 code, not in a function of the app. */
+    bool compiling;        /* Lua's compiler runs, and its strings are not charged. */
+    uint64_t memory_used;  /* The bytes of all blocks of the VM, which differ between nodes. */
+    bool had_large_block;  /* Lua's stack may have become large since the last full collection. */
+    uint64_t collect_at;   /* From this memory_used on, a command begins with a full collection. */
+    enum budget_stop stop;
+    bool block_refused; /* The allocator has refused a string above block_max. */
+    bool exhausted;     /* The system had no memory. This stays true. */
+    uint64_t fail_in;   /* For tests: this allocation fails, counted from now; 0: none does. */
 };
 
 /* The VM's extra space has a pointer to its owner, whose first field is the budget. */
@@ -80,13 +77,13 @@ struct heap {
     bool limited;
 };
 void *heap_allocate(void *heap, void *block, size_t old_size, size_t size); /* a lua_Alloc */
-uint64_t budget_cpu_ns(void);                                               /* processor time of this thread */
+uint64_t budget_cpu_ns(void);                                               /* Returns this thread's processor time. */
 
 void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); /* a lua_Alloc */
 /* Initializes the budget without limits, and returns a new Lua state that uses it. The caller closes the state. */
 lua_State *budget_new_state(struct budget *budget);
 void budget_begin(struct budget *budget); /* Begins a command, with the full budget. */
-/* For a coroutine: a tick yields after about `steps`, as soon as Lua can. */
+/* Makes the running coroutine yield after about `steps`, as soon as Lua can. */
 void budget_slice(struct budget *budget, uint64_t steps);
 /* Any client can send a script that loops, and a whole budget may last longer than an election timeout. So a script
  * gets a fifth. Returns the steps that are withheld until its end. */
@@ -94,9 +91,9 @@ int64_t budget_begin_script(struct budget *budget);
 void budget_end_script(struct budget *budget, int64_t withheld);
 /* Ends a command whose outermost call has returned `status`: completes `stop`, and removes the hook. */
 void budget_finish(struct budget *budget, int status);
-void budget_interrupt(struct budget *budget); /* the next instruction ticks */
+void budget_interrupt(struct budget *budget); /* Makes the next instruction tick. */
 
-/* Takes steps; raises when too few are left. */
+/* These two take steps from the budget, and raise when too few are left. */
 void budget_charge(lua_State *L, uint64_t steps);
 void budget_charge_bytes(lua_State *L, uint64_t bytes);
 /* Call it before `size` bytes are added to a text: charges them, and raises if the text would exceed block_max. */
@@ -110,7 +107,7 @@ int budget_end(lua_State *L, enum budget_stop why);
 /* Redis lets a script survive its own stack overflow. Call this before budget_rethrow to allow that. The next
  * instruction ticks, so the command ends after all if its stack is still too deep. */
 void budget_forgive_overflow(struct budget *budget);
-/* Call it after every protected call: raises errors again that a script must not catch. */
+/* Call it after every protected call. It raises again the errors that a script must not catch. */
 void budget_rethrow(lua_State *L, int status);
 
 #endif

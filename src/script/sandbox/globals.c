@@ -1,10 +1,6 @@
 /*
- * What a state machine sees. Of Lua's own libraries it gets only the functions named here. Using another one raises an
- * error that names the alternative.
- *
- * The environment is an empty table over the real globals. Reads go through; writes go through while the app loads, and
- * raise afterwards. Libraries are such tables too, but never writable. The metatable of strings leads to our string
- * library.
+ * The globals of the sandbox. Of Lua's own functions, a script gets only those that are named here or wrapped by the
+ * other files of this folder. Lua's libraries are opened where no script can reach them.
  */
 #include "script/sandbox/sandbox.h"
 
@@ -13,14 +9,14 @@
 
 #include <lualib.h>
 
-static const char seal; /* its address is a key in the metatables that sandbox_seal has marked */
+static const char seal; /* The metatable of a proxy has this variable's address as a key. */
 
 static const char *const kept_base[] = {"assert", "error", "ipairs", "rawequal", "select", "tonumber", NULL};
 static const char *const kept_math[] = {"abs",        "ceil",      "deg",        "floor", "huge", "max",
                                         "maxinteger", "min",       "mininteger", "modf",  "pi",   "rad",
                                         "sqrt",       "tointeger", "type",       "ult",   NULL};
 
-/* ---- stock libraries, kept where no script can reach them ---- */
+/* ---- Lua's own functions ---- */
 
 /* Charges for a stock function that walks a whole string, then calls it. The function is an upvalue and is called in
  * this frame, so that its errors name the script's line. */
@@ -64,7 +60,8 @@ void sandbox_keep(lua_State *L, const char *library, const char *const *names, l
     lua_pop(L, 1);
 }
 
-/* In Lua's math.fmod, the C compiler chooses which of two bad arguments the error names. */
+/* Checks the first argument, then calls the stock function. In Lua's math.fmod, the C compiler chooses which of two bad
+ * arguments the error names. */
 static int first_checked(lua_State *L)
 {
     luaL_checknumber(L, 1);
@@ -114,7 +111,7 @@ bool sandbox_sealed(lua_State *L, int at)
 
 /* ---- the globals ---- */
 
-/* Arithmetic on strings still works, but strings no longer lead to the stock library. */
+/* Makes methods of strings come from our library, not from Lua's. Arithmetic on strings still works. */
 static void replace_string_metatable(lua_State *L, int string_library)
 {
     lua_pushliteral(L, "");

@@ -10,12 +10,12 @@
 _Static_assert(FLT_EVAL_METHOD == 0 && sizeof(lua_Number) == 8 && sizeof(lua_Integer) == 8,
                "replicas need 64-bit numbers without excess precision");
 
-#define STEPS_PER_CALL 400 /* of MPFR, which takes some microseconds */
+#define STEPS_PER_CALL 400 /* A call of MPFR takes some microseconds. */
 
 typedef int unary(mpfr_ptr, mpfr_srcptr, mpfr_rnd_t);
 typedef int binary(mpfr_ptr, mpfr_srcptr, mpfr_srcptr, mpfr_rnd_t);
 
-/* one(x), or two(x, y). MPFR gets the exponents of a double, or it would round a subnormal result twice. */
+/* Returns one(x) or two(x, y). MPFR gets the exponent range of a double, or it would round a subnormal result twice. */
 static double rounded(unary *one, binary *two, double x, double y)
 {
     MPFR_DECL_INIT(a, DBL_MANT_DIG);
@@ -24,10 +24,10 @@ static double rounded(unary *one, binary *two, double x, double y)
     mpfr_set_d(a, x, MPFR_RNDN);
     mpfr_set_d(b, y, MPFR_RNDN);
     int side = one ? one(result, a, MPFR_RNDN) : two(result, a, b, MPFR_RNDN);
-    mpfr_exp_t least = mpfr_get_emin();
+    mpfr_exp_t emin = mpfr_get_emin();
     mpfr_set_emin(DBL_MIN_EXP - DBL_MANT_DIG + 1);
     mpfr_subnormalize(result, mpfr_check_range(result, side, MPFR_RNDN), MPFR_RNDN);
-    mpfr_set_emin(least);
+    mpfr_set_emin(emin);
     return mpfr_get_d(result, MPFR_RNDN);
 }
 
@@ -53,12 +53,12 @@ static bool whole_power(double x, double y, double *result)
     return fabs(*result) > DBL_MIN;
 }
 
-/* Cannot raise, because Lua does not expect that of pow. When the budget is spent, the hook raises before the next
- * instruction, so no script sees that NaN; and the compiler does not fold a NaN. */
+/* This cannot raise, because Lua does not expect that of pow. When the budget is spent, the hook raises before the next
+ * instruction, so no script sees the NaN. Lua's compiler does not fold a NaN either. */
 double numbers_power(struct budget *budget, double x, double y)
 {
     double result;
-    if (y == 2) return x * x; /* must be free: only some releases of Lua call pow for it */
+    if (y == 2) return x * x; /* Squares are free: only some releases of Lua call pow for them. */
     if (y == 0.5 && x > 0) return sqrt(x);
     if (whole_power(x, y, &result)) return result;
     if (!budget || budget_take(budget, STEPS_PER_CALL)) return rounded(NULL, mpfr_pow, x, y);
@@ -100,8 +100,8 @@ void numbers_verify(void)
 
 /* ---- the library ---- */
 
-/* log(x) / log(base), with more bits until both ends of its error bound round to the same double. That ends unless the
- * value is halfway between two doubles. It never is: a rational logarithm p/q of doubles has p and q below 2^11. */
+/* Returns log(x) / log(base), with more bits until both ends of its error bound round to the same double. That ends
+ * unless the value is halfway between two doubles. It never is: a rational logarithm p/q has p and q below 2^11. */
 static double logarithm(double x, double base)
 {
     for (mpfr_prec_t bits = 64;; bits *= 2) {

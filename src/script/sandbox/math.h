@@ -9,14 +9,16 @@
 
 #include "script/sandbox/budget.h"
 
-void numbers_functions(lua_State *L);    /* adds sin, cos, tan, asin, acos, atan, exp and log to the table on top */
-void numbers_functions_51(lua_State *L); /* those of Lua 5.1: also atan2, sinh, cosh, tanh and log10 */
+void numbers_functions(lua_State *L);    /* Adds math's transcendental functions to the table on top. */
+void numbers_functions_51(lua_State *L); /* Adds those of Lua 5.1, which has more of them. */
+/* Returns x ^ y, and charges the budget if that is not null. If the budget is spent, the next instruction raises. */
 double numbers_power(struct budget *budget, double x, double y);
 
 #define NUMBER_TEXT_MAX 32
-/* As "%.*g" on x86-64, where a computed NaN is "-nan". At least 14 digits. Returns the length. */
+/* Prints like "%.*g" on x86-64, where a computed NaN is "-nan". `digits` is at least 14. Returns the length. */
 size_t numbers_text_51(char text[NUMBER_TEXT_MAX], double number, int digits);
-size_t numbers_text_whole(char text[NUMBER_TEXT_MAX], bool negative, uint64_t whole); /* faster than snprintf */
+/* Prints a whole number faster than snprintf does. Returns the length. */
+size_t numbers_text_whole(char text[NUMBER_TEXT_MAX], bool negative, uint64_t whole);
 
 /* Call it before Lua converts the value at `at` to text. Lua would print the sign of a NaN, which depends on the
  * processor, so a NaN loses its sign. In a script in Lua 5.1, a number is replaced by its text: "5", not "5.0". */

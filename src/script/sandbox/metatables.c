@@ -22,14 +22,14 @@ static const char target_key; /* A checker has its table under the address of th
 static bool has_current_set(lua_State *L)
 {
     const struct budget *budget = budget_of(L);
-    return budget->metatables_of == budget->commands || !frozen_is_closed(L);
+    return budget->metatables_command == budget->commands || !frozen_is_closed(L);
 }
 
-/* The set has weak keys. */
+/* Pushes the set of metatables, whose keys are weak. */
 static void push_set(lua_State *L)
 {
     bool is_current = has_current_set(L);
-    budget_of(L)->metatables_of = budget_of(L)->commands;
+    budget_of(L)->metatables_command = budget_of(L)->commands;
     if (lua_rawgetp(L, LUA_REGISTRYINDEX, &set_key) == LUA_TTABLE && is_current) return;
     lua_pop(L, 1);
     lua_createtable(L, 0, 4);
@@ -41,7 +41,7 @@ static void push_set(lua_State *L)
     lua_rawsetp(L, LUA_REGISTRYINDEX, &set_key);
 }
 
-/* Every member of the set has a metatable itself, if only its mark. So a plain table needs no search. */
+/* Every member of the set has a metatable itself, at least a tag. So a table without one needs no search. */
 bool metatables_has(lua_State *L, int at)
 {
     if (!has_current_set(L) || !lua_istable(L, at) || !lua_getmetatable(L, at)) return false;
@@ -53,8 +53,8 @@ bool metatables_has(lua_State *L, int at)
     return has && !frozen_has(L, lua_topointer(L, at));
 }
 
-/* Storing a table in the state empties it (fsm_adopt), and its metamethods would silently vanish. The mark makes the
- * state refuse it. */
+/* Adds a table to the set, and tags it. The state refuses a table with that tag, because storing empties a table, and
+ * its metamethods would silently vanish. */
 static void remember(lua_State *L, int at)
 {
     if (frozen_has(L, lua_topointer(L, at))) return;
@@ -77,7 +77,7 @@ static int raw_type(lua_State *L, int at, const char *name)
     return type;
 }
 
-static void admit(lua_State *L, int at)
+static void check_metatable(lua_State *L, int at)
 {
     const struct sandbox_handles *handles = budget_of(L)->handles;
     if (handles && handles->is_lua51_table(L, at))
@@ -101,7 +101,7 @@ int metatables_set(lua_State *L)
     if (luaL_getmetafield(L, 1, "__metatable") != LUA_TNIL) return luaL_error(L, "cannot change a protected metatable");
     frozen_check_raw(L, 1);
     lua_settop(L, 2);
-    if (lua_istable(L, 2)) admit(L, 2);
+    if (lua_istable(L, 2)) check_metatable(L, 2);
     if (lua_isnil(L, 2) && metatables_has(L, 1))
         value_set_tag(L, 1, VALUE_METATABLE);
     else
@@ -127,7 +127,7 @@ void metatables_rawset(lua_State *L, int at)
         lua_rawset(L, at);
 }
 
-/* (checker, key, value): follows __newindex as Lua does. */
+/* The __newindex of a checker. It follows the target's __newindex as Lua does. */
 static int assign(lua_State *L)
 {
     lua_rawgetp(L, 1, &target_key);

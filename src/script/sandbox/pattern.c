@@ -90,7 +90,7 @@ static bool in_class(int c, int class)
     }
 }
 
-/* The end of the class that begins at t. A ']' directly after '[' or '[^' is a member of the set. */
+/* Returns the end of the class that begins at t. A ']' directly after '[' or '[^' is a member of the set. */
 static const uint8_t *class_end(struct pattern *p, const uint8_t *t)
 {
     int first = *t++;
@@ -170,7 +170,7 @@ static const uint8_t *match_capture_end(struct pattern *p, const uint8_t *s, con
     return end;
 }
 
-/* %bxy: t is after the b. */
+/* Matches %bxy. t points after the b. */
 static const uint8_t *match_balance(struct pattern *p, const uint8_t *s, const uint8_t *t)
 {
     if (p->pattern_end - t < 2) luaL_error(p->L, "malformed pattern (missing arguments to '%%b')");
@@ -187,7 +187,7 @@ static const uint8_t *match_balance(struct pattern *p, const uint8_t *s, const u
     return NULL;
 }
 
-/* %f[set]: between a character outside the set and one inside. Returns the end of the set in the pattern. */
+/* Matches %f[set], between a character outside the set and one inside. Returns the end of the set in the pattern. */
 static const uint8_t *match_frontier(struct pattern *p, const uint8_t *s, const uint8_t *t)
 {
     if (t >= p->pattern_end || *t != '[') luaL_error(p->L, "missing '[' after '%%f' in pattern");
@@ -197,7 +197,7 @@ static const uint8_t *match_frontier(struct pattern *p, const uint8_t *s, const 
     return !in_set(p, before, t, end) && in_set(p, here, t, end) ? end : NULL;
 }
 
-/* %1 ... %9: the same text as that capture. */
+/* Matches %1 to %9, which repeat the text of a capture. */
 static const uint8_t *match_back(struct pattern *p, const uint8_t *s, int digit)
 {
     int i = digit - '1';
@@ -210,7 +210,7 @@ static const uint8_t *match_back(struct pattern *p, const uint8_t *s, int digit)
     return s + size;
 }
 
-/* ---- repetitions of one class; t is the class, `end` after it, at the sign ---- */
+/* ---- repetitions of the class from t to `end`, where its quantifier is ---- */
 
 static const uint8_t *match_greedy(struct pattern *p, const uint8_t *s, const uint8_t *t, const uint8_t *end)
 {
@@ -251,11 +251,11 @@ static const uint8_t *match_items(struct pattern *p, const uint8_t *s, const uin
             continue;
         }
         const uint8_t *end = class_end(p, t);
-        uint8_t sign = end < p->pattern_end ? *end : 0;
-        if (sign == '*' || sign == '+') return match_greedy(p, s, t, end);
-        if (sign == '-') return match_lazy(p, s, t, end);
+        uint8_t quantifier = end < p->pattern_end ? *end : 0;
+        if (quantifier == '*' || quantifier == '+') return match_greedy(p, s, t, end);
+        if (quantifier == '-') return match_lazy(p, s, t, end);
         bool one = single(p, s, t, end);
-        if (sign == '?') {
+        if (quantifier == '?') {
             const uint8_t *result = one ? match(p, s + 1, end + 1) : NULL;
             if (result) return result;
             t = end + 1;

@@ -1,5 +1,5 @@
 /*
- * The string functions of a state machine that differ from Lua's own: those with patterns (pattern.c charges their
+ * The string functions that differ from Lua's own: those with patterns (pattern.c charges their
  * work), rep, format and pack. Strings are charged when their blocks are allocated (budget.h).
  *
  * For a script in Lua 5.1 a search may begin after the end, an empty match may follow another match, and any character
@@ -23,7 +23,7 @@ static struct slice check_slice(lua_State *L, int at)
     return slice_of(text, size);
 }
 
-/* Converts a position (from 1, or negative from the end) to an offset. Past the end: size + 1. */
+/* Converts a position (from 1, or negative from the end) to an offset. A position after the end gives size + 1. */
 static size_t start_offset(lua_State *L, int at, size_t size)
 {
     lua_Integer start = luaL_optinteger(L, at, 1);
@@ -91,7 +91,7 @@ static int string_match(lua_State *L)
     return find_or_match(L, false);
 }
 
-/* ---- gmatch: upvalues are subject, pattern, where to look next, the end of the last match (or -1) ---- */
+/* ---- gmatch: its upvalues are the subject, the pattern, the next offset, and the last match's end or -1 ---- */
 
 static int gmatch_next(lua_State *L)
 {
@@ -128,7 +128,7 @@ static int string_gmatch(lua_State *L)
     return 1;
 }
 
-/* ---- gsub: stack is subject, pattern, replacement ---- */
+/* ---- gsub: the stack has the subject, the pattern and the replacement ---- */
 
 static void add_expanded(struct pattern *pattern, luaL_Buffer *out, const uint8_t *start, const uint8_t *end)
 {
@@ -278,8 +278,8 @@ static struct slice quote_subnormal(lua_State *L, int at, struct slice format, s
     return check_slice(L, 1);
 }
 
-/* Refuses what only some releases of Lua accept, and "%#g", for which glibc drops zeros that musl prints. `from` is
- * behind the percent sign, `letter` at the conversion. */
+/* Refuses what only some releases of Lua accept, and "%#g", for which glibc drops zeros that musl prints. `from` points
+ * after the percent sign, and `letter` at the conversion. */
 static void check_conversion(lua_State *L, const char *from, const char *letter)
 {
     const char *flags = strchr("cs", *letter)     ? "-"
@@ -298,13 +298,13 @@ static void check_conversion(lua_State *L, const char *from, const char *letter)
     luaL_error(L, "invalid conversion specification: '%%%s'", lua_pushlstring(L, from, (size_t)(letter - from) + 1));
 }
 
-/* Checks the conversions, then calls the stock function: the upvalue, in this frame, so that its errors name the
- * script's line. */
+/* Checks the conversions, then calls the stock function, which is the upvalue. It runs in this frame, so that its
+ * errors name the script's line. */
 static int string_format(lua_State *L)
 {
     struct slice format = check_slice(L, 1);
     int arguments = lua_gettop(L), at = 1;
-    uint64_t bytes = 0; /* of the strings that are printed whole */
+    uint64_t bytes = 0; /* This counts the strings that are printed whole. */
     for (size_t i = 0; i < format.size; i++) {
         if (format.data[i] != '%') continue;
         if (++i < format.size && format.data[i] == '%') continue;
@@ -344,7 +344,7 @@ static void make_portable(lua_State *L)
     lua_replace(L, 1);
 }
 
-/* pack, packsize, unpack: little-endian on every machine, unless the format says otherwise. */
+/* Calls Lua's pack, packsize or unpack. They are little-endian on every machine, unless the format says otherwise. */
 static int string_packed(lua_State *L)
 {
     check_slice(L, 1);
@@ -384,7 +384,7 @@ static int string_stock(lua_State *L)
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }
 
-/* ---- by their names ---- */
+/* ---- the library ---- */
 
 void sandbox_string_functions(lua_State *L)
 {

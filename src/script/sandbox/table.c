@@ -1,19 +1,18 @@
 /*
- * The table library, for Lua tables and tables of the state. Work on many elements is charged. sort is a stable merge
- * sort, because the pivot of Lua's own quicksort depends on the clock. On tables of the state, insert, remove and sort
- * move the elements (state_permute), so that nested tables stay the same tables.
+ * The table library and the length of a table, for Lua tables and handles. Work on many elements is charged. sort is a
+ * stable merge sort, because the pivot of Lua's own quicksort depends on the clock.
  */
 #include "script/sandbox/sandbox.h"
 
 #include "script/sandbox/math.h"
 #include "script/sandbox/write_guards/census.h"
 
-#define HOLES_MAX  4  /* in a row, that `#` looks past */
-#define PROBES_MAX 64 /* more than one round of sandbox_border makes */
+#define HOLES_MAX  4  /* `#` looks past so many nils in a row. */
+#define PROBES_MAX 64 /* One round of sandbox_border pushes fewer values. */
 
 /* ---- length ---- */
 
-/* Leaves the value on the stack: one pop for a whole round takes less time. */
+/* Has the table a value at this index? The value stays on the stack, because one pop for a whole round is faster. */
 static bool holds(lua_State *L, int at, lua_Integer index)
 {
     return lua_rawgeti(L, at, index) != LUA_TNIL;
@@ -85,7 +84,7 @@ void sandbox_compact(lua_State *L)
 
 /* ---- insert and remove ---- */
 
-/* Checks every element: a metamethod may have changed where the assignment goes. */
+/* Pops a value into the list. Each element is checked, because a metamethod may have redirected assignments. */
 static void set(lua_State *L, int list, lua_Integer index)
 {
     frozen_check(L, list);
@@ -132,7 +131,7 @@ static int table_remove(lua_State *L)
     return 1;
 }
 
-/* ---- many at once ---- */
+/* ---- concat, unpack, pack and move ---- */
 
 static int table_concat(lua_State *L)
 {
@@ -209,7 +208,8 @@ static int table_move(lua_State *L)
 
 /* ---- sort ---- */
 
-/* Stack: 1 the list, 2 the comparison or nil, 3 a Lua table with the elements in their old order. */
+/* Compares two elements. The stack has the list, the comparison or nil, and a table of the elements in their old
+ * order. */
 static bool comes_before(lua_State *L, uint32_t a, uint32_t b)
 {
     lua_pushvalue(L, 2);
@@ -265,7 +265,7 @@ static int table_sort(lua_State *L)
     return 0;
 }
 
-/* ---- by their names ---- */
+/* ---- the library ---- */
 
 void sandbox_table_functions(lua_State *L)
 {

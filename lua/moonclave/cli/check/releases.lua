@@ -1,4 +1,4 @@
--- Finds source text whose outcome depends on the release or the build of Lua (src/script/README.md has the list).
+-- Finds source text whose outcome depends on the release or the build of Lua (src/script/sandbox/README.md lists them).
 -- It listens to the reader after rules.lua, which calls `store` for each value that goes into the state.
 local reader = require "moonclave.cli.check.reader"
 

@@ -1,13 +1,13 @@
 /*
- * Compiles scripts. A chunk is dumped, changed, and loaded again. The format of a dump and the
- * instructions are the same in all releases of Lua 5.4. Only dumps that Lua has just written are read here.
+ * Compiles scripts. A chunk is dumped, rewritten, and loaded again. The format of a dump and the instructions are the
+ * same in all releases of Lua 5.4. Only dumps that Lua has just written are read here.
  *
  * Repairs: where older releases generate wrong code, it is put in the order that newer ones generate.
  *
  * Guards: two instructions go before every assignment to an upvalue or into a table. The first loads the table, or the
  * number of the upvalue, into an extra register. The second, MMBINI, calls the metamethod __mode of numbers with it
- * (frozen.c). No source text can cause that call, and it needs no constant or upvalue, of which a function has few.
- * An assignment into a table then goes to the value that the call has returned (metatables.h).
+ * (events.c). No source text can cause that call, and it needs no constant or upvalue, of which a function has few.
+ * An assignment into a table then goes to the value that the call has returned (metatables.c).
  *
  * Length: a call of the same kind goes before every `#`, because Lua's length of a table with holes differs between
  * nodes. If the call returns a length, the instruction is skipped.
@@ -24,7 +24,7 @@
  * advance, and its table is replaced by a compact copy. Each assignment of nil is reported before it happens.
  *
  * Scopes: the census (census.h) reads the variables that the debug information calls active. Lua's compiler leaves some
- * active where their registers hold leftovers. Here their scopes are made exact.
+ * active where their registers hold stale values. Here their scopes are made exact.
  */
 #include "script/sandbox/write_guards/bytecode.h"
 
@@ -77,12 +77,12 @@ enum {
 };
 
 #define HEADER_BYTES   (16 + sizeof(lua_Integer) + sizeof(lua_Number))
-#define HEAD_BYTES_MAX 14       /* of a function without debug information, up to its number of registers */
-#define JUMP_ZERO      0xffffff /* signed operands are stored with these added */
+#define HEAD_BYTES_MAX 14       /* A stripped function has at most so many bytes before its code. */
+#define JUMP_ZERO      0xffffff /* Signed operands are stored with these offsets added. */
 #define LOADI_ZERO     0xffff
 #define SMALL_ZERO     0x7f
-#define FREE_SLOTS     8 /* of a constructor or a closure: so few are not charged */
-#define FREE_HASH      4 /* the operand of NEWTABLE for so many fields */
+#define FREE_SLOTS     8 /* A constructor or closure with so few slots is not charged. */
+#define FREE_HASH      4 /* This operand of NEWTABLE reserves FREE_SLOTS fields. */
 #define FLAG_K         (1u << 15)
 #define LOOP_MAX       0x1ffff
 #define METHOD_GC      2u
@@ -94,30 +94,30 @@ enum {
 struct instruction {
     uint32_t word;
     int line;
-    int locals;  /* the registers from this one on are temporary */
-    int reached; /* 1 + the first instruction that jumps here; 0: none does */
-    int new_pc;  /* in the new code: of what is put before it, if anything is */
+    int locals;  /* The registers from this one on are temporary. */
+    int reached; /* 1 + the first instruction that jumps here, or 0 if none does. */
+    int new_pc;  /* Where the instruction begins in the new code, with all that is put before it. */
     bool guarded;
-    bool may_clear; /* it may assign nil into a table */
-    bool ends_list; /* it is the last SETLIST of a constructor with many items, or with any number of them */
+    bool may_clear; /* It may assign nil into a table. */
+    bool ends_list; /* It is the last SETLIST of a constructor that may have many items. */
 };
 
 struct function {
-    struct slice head, constants, upvalues; /* copied as they are; an upvalue has three bytes */
-    struct buffer inner;                    /* the functions within, already changed, and their number */
-    struct buffer captures;                 /* for each function within, a byte: the number of its upvalues */
-    const uint8_t *locals, *end;            /* the names of its variables */
-    struct instruction *code;               /* one more than count */
+    struct slice head, constants, upvalues; /* These are copied unchanged. An upvalue has three bytes. */
+    struct buffer inner;                    /* The number of nested functions, and their rewritten dumps. */
+    struct buffer captures;                 /* A byte for each nested function: the number of its upvalues. */
+    const uint8_t *locals, *end;            /* The debug information about its variables. */
+    struct instruction *code;               /* It has count + 1 elements. */
     int count, line, registers;
-    int last;             /* the RETURN that ends its source; only detours follow */
-    bool is_nil[256];     /* for each constant that an instruction can assign */
-    bool has_long_string; /* among its constants; a short one is compared by its address */
+    int last;             /* The RETURN that ends its source. Only trampolines follow. */
+    bool is_nil[256];     /* Which of the first constants are nil. */
+    bool has_long_string; /* A constant is a long string, which is compared by its bytes. */
 };
 
 struct pass {
     const uint8_t *at;
     bool lua51;
-    int too_long; /* the line of a loop that has no room for guards; 0: none */
+    int too_long; /* The line of a loop that is too long for its jump after rewriting, or 0. */
 };
 
 static int op_of(struct instruction i)
@@ -137,7 +137,7 @@ static int c_of(struct instruction i)
     return (int)(i.word >> 24);
 }
 
-/* Where the instruction at pc jumps to; -1: it is not a jump. */
+/* Returns where the instruction at pc jumps to, or -1 if it is not a jump. */
 static int target_of(const struct instruction *code, int pc)
 {
     int op = op_of(code[pc]), far = (int)(code[pc].word >> 15);
@@ -156,7 +156,7 @@ static int read_number(const uint8_t **at)
     return number;
 }
 
-static struct slice since(const uint8_t *start, const uint8_t *at)
+static struct slice slice_between(const uint8_t *start, const uint8_t *at)
 {
     return slice_of(start, (size_t)(at - start));
 }
@@ -167,7 +167,7 @@ static struct slice read_string(const uint8_t **at)
     const uint8_t *start = *at;
     int size = read_number(at);
     if (size > 0) *at += size - 1;
-    return since(start, *at);
+    return slice_between(start, *at);
 }
 
 static void read_constants(const uint8_t **at, struct function *f)
@@ -180,7 +180,7 @@ static void read_constants(const uint8_t **at, struct function *f)
         if (tag % 16 == LUA_TSTRING) read_string(at);
         if (tag % 16 == LUA_TNUMBER) *at += tag == LUA_TNUMBER ? sizeof(lua_Integer) : sizeof(lua_Number);
     }
-    f->constants = since(start, *at);
+    f->constants = slice_between(start, *at);
 }
 
 static void read_debug(const uint8_t **at, struct function *f)
@@ -215,14 +215,14 @@ static int read_head(const uint8_t **at, int *line)
 }
 
 static void write_number(struct buffer *out, int number);
-static uint8_t change_function(struct pass *pass, struct buffer *out);
+static uint8_t rewrite_function(struct pass *pass, struct buffer *out);
 
 static struct function read_function(struct pass *pass)
 {
     struct function f = {0};
     const uint8_t **at = &pass->at, *start = *at;
     f.registers = read_head(at, &f.line);
-    f.head = since(start, *at - 1);
+    f.head = slice_between(start, *at - 1);
     f.count = read_number(at);
     f.last = f.count - 1;
     f.code = memory_zero((size_t)f.count + 1, sizeof *f.code);
@@ -233,7 +233,7 @@ static struct function read_function(struct pass *pass)
     *at += f.upvalues.size;
     int inner = read_number(at);
     write_number(&f.inner, inner);
-    for (; inner > 0; inner--) buffer_append_byte(&f.captures, change_function(pass, &f.inner));
+    for (; inner > 0; inner--) buffer_append_byte(&f.captures, rewrite_function(pass, &f.inner));
     read_debug(at, &f);
     return f;
 }
@@ -310,7 +310,7 @@ static uint32_t jump(int from, int to)
 
 /* A `goto` that leads back closes variables while they are still active, and the frame of a __close overwrites them.
  * So its CLOSE and JMP move to the end of the function, where no variable is active. */
-static void add_detours(struct function *f)
+static void add_trampolines(struct function *f)
 {
     bool calls_close = false;
     for (int pc = 0; pc < f->last; pc++) {
@@ -549,7 +549,7 @@ static void write_code(struct pass *pass, const struct function *f, struct buffe
     }
 }
 
-/* Gives the names that lua51_source.c has changed their old form. */
+/* Removes the suffix from the names that lua51/source.c has changed. */
 static void write_constants_51(struct slice constants, struct buffer *out)
 {
     const uint8_t *at = constants.data, *written = at;
@@ -559,15 +559,15 @@ static void write_constants_51(struct slice constants, struct buffer *out)
         if (tag % 16 == LUA_TNUMBER) at += sizeof(lua_Number);
         if (tag % 16 != LUA_TSTRING) continue;
         struct slice string = read_string(&at);
-        if (string.size <= suffix.size || !slice_equal(since(at - suffix.size, at), suffix)) continue;
-        struct slice name = since(string.data + 1, at - suffix.size);
+        if (string.size <= suffix.size || !slice_equal(slice_between(at - suffix.size, at), suffix)) continue;
+        struct slice name = slice_between(string.data + 1, at - suffix.size);
         if (!slice_is_listed(name, BYTECODE_NAMES)) continue;
-        buffer_append_slice(out, since(written, string.data));
+        buffer_append_slice(out, slice_between(written, string.data));
         write_number(out, (int)name.size + 1);
         buffer_append_slice(out, name);
         written = at;
     }
-    buffer_append_slice(out, since(written, constants.data + constants.size));
+    buffer_append_slice(out, slice_between(written, constants.data + constants.size));
 }
 
 static void write_debug(const struct function *f, struct buffer *out)
@@ -596,16 +596,16 @@ static void write_debug(const struct function *f, struct buffer *out)
         write_number(out, f->code[first].new_pc);
         write_number(out, f->code[scope_end(f, first, end)].new_pc);
     }
-    buffer_append_slice(out, since(at, f->end));
+    buffer_append_slice(out, slice_between(at, f->end));
 }
 
-/* Returns the number of its upvalues. */
-static uint8_t change_function(struct pass *pass, struct buffer *out)
+/* Reads a function, appends its rewritten dump, and returns the number of its upvalues. */
+static uint8_t rewrite_function(struct pass *pass, struct buffer *out)
 {
     struct function f = read_function(pass);
     uint8_t upvalues = (uint8_t)(f.upvalues.size / 3);
     repair(&f);
-    add_detours(&f);
+    add_trampolines(&f);
     find_targets(&f);
     find_writes(&f, !pass->lua51);
     find_list_ends(&f);
@@ -635,15 +635,15 @@ static int collect(lua_State *L, const void *bytes, size_t size, void *dump)
     return 0;
 }
 
-/* Replaces the function on top by its changed dump in `out`; false: by an error. */
-static bool change(lua_State *L, struct pass pass, const char *name, struct buffer *out)
+/* Pops a function, and appends its rewritten dump. Returns false and pushes an error if the code becomes too long. */
+static bool rewrite(lua_State *L, struct pass pass, const char *name, struct buffer *out)
 {
     struct buffer dump = {0};
     lua_dump(L, collect, &dump, false);
     lua_pop(L, 1);
     pass.at = dump.data + HEADER_BYTES;
     buffer_append(out, dump.data, HEADER_BYTES);
-    change_function(&pass, out);
+    rewrite_function(&pass, out);
     buffer_deinit(&dump);
     if (!pass.too_long) return true;
     buffer_deinit(out);
@@ -653,7 +653,7 @@ static bool change(lua_State *L, struct pass pass, const char *name, struct buff
 }
 
 /* The caller has charged for the text. Its strings are not charged again: Lua may find the name in a cache, and a
- * script in Lua 5.1 is not loaded at all if it is in the cache of lua51_source.c. */
+ * script in Lua 5.1 is not loaded at all if it is in the cache of lua51/source.c. */
 static int load(lua_State *L, struct slice chunk, const char *name, const char *mode)
 {
     budget_of(L)->compiling = true;
@@ -672,7 +672,7 @@ int bytecode_load(lua_State *L, struct slice text, const char *name)
     int status = load(L, text, name, "t");
     if (status != LUA_OK) return status;
     struct buffer changed = {0};
-    if (!change(L, (struct pass){0}, name, &changed)) return LUA_ERRSYNTAX;
+    if (!rewrite(L, (struct pass){0}, name, &changed)) return LUA_ERRSYNTAX;
     status = bytecode_undump(L, buffer_slice(&changed), name);
     buffer_deinit(&changed);
     return status;
@@ -681,7 +681,7 @@ int bytecode_load(lua_State *L, struct slice text, const char *name)
 bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, struct buffer *out)
 {
     int status = luaL_loadbufferx(L, (const char *)text.data, text.size, name, "t");
-    if (status == LUA_OK && change(L, (struct pass){.lua51 = true}, name, out)) return true;
+    if (status == LUA_OK && rewrite(L, (struct pass){.lua51 = true}, name, out)) return true;
     buffer_append_text(out, luaL_gsub(L, lua_tostring(L, -1), " <eof>", " '<eof>'"));
     return false;
 }

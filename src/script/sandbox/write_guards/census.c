@@ -7,21 +7,21 @@
 
 #include <string.h>
 
-#define SEEN_AT_FIRST 1024
-#define NEIGHBOURHOOD 1024 /* bytes */
-#define SHALLOW_CALLS 64
-#define SLOTS_SLACK   256 /* This is more than the slots that Lua keeps for itself, also after an overflow. */
+#define SEEN_CAPACITY_MIN 1024
+#define NEIGHBOURHOOD     1024 /* bytes */
+#define SHALLOW_CALLS     64
+#define SLOTS_SLACK       256 /* This is more than the slots that Lua keeps for itself, also after an overflow. */
 
 _Static_assert(LUAI_MAXSTACK >= 5 * SLOTS_MAX, "a command cannot reach the limit of Lua's stack");
 
 struct census {
     lua_State *L;
     uint64_t bytes, bytes_max;
-    int seen_at, pending_at; /* on the stack: the userdata of `seen`, and a list of tables and functions to look into */
+    int seen_at, pending_at; /* Stack indexes: the userdata of `seen`, and the list of values to visit. */
     lua_Integer pending;
-    const void **seen; /* a set of addresses, with open addressing; at most half of it is used */
+    const void **seen; /* A hash set of addresses. At most half of it is used. */
     size_t seen_count, seen_capacity;
-    const void *function; /* of the frame before, and its registers: a recursion has the same one again */
+    const void *function; /* The previous frame's function and its registers, cached for recursions. */
     int registers;
 };
 
@@ -41,7 +41,7 @@ static void grow(struct census *census)
 {
     const void **old = census->seen;
     size_t old_capacity = census->seen_capacity;
-    census->seen_capacity = old ? 2 * old_capacity : SEEN_AT_FIRST;
+    census->seen_capacity = old ? 2 * old_capacity : SEEN_CAPACITY_MIN;
     census->seen = lua_newuserdatauv(census->L, census->seen_capacity * sizeof *old, 0);
     memset(census->seen, 0, census->seen_capacity * sizeof *old);
     for (size_t i = 0; i < old_capacity; i++) {
@@ -53,9 +53,9 @@ static void grow(struct census *census)
 static bool is_new(struct census *census, const void *address)
 {
     if (2 * census->seen_count >= census->seen_capacity) grow(census);
-    const void **place = find(census, address);
-    if (*place) return false;
-    *place = address;
+    const void **slot = find(census, address);
+    if (*slot) return false;
+    *slot = address;
     census->seen_count++;
     return true;
 }
@@ -108,7 +108,7 @@ static void count_function(struct census *census, int at)
 
 /* ---- frames ---- */
 
-/* From the frame's function up to the function that it calls. */
+/* Returns the number of slots from the frame's function up to the function that it calls. */
 static int slots_of(lua_State *L, const lua_Debug *frame)
 {
     int count = 0;
@@ -116,7 +116,7 @@ static int slots_of(lua_State *L, const lua_Debug *frame)
     return count;
 }
 
-/* Registers that hold neither a variable nor an operand have leftovers of earlier calls, unless the collector has
+/* Registers that hold neither a variable nor an operand have stale values of earlier calls, unless the collector has
  * cleared them. The census must not read those. A function that waits in a call shows only the registers below the
  * callee, and has written all of them. A function that a hook or a metamethod has interrupted shows all its registers,
  * and only its named variables are safe. The slots of a C function are never read: those of a pcall that closes
@@ -172,7 +172,7 @@ static uint64_t count_slots(lua_State *L)
     return slots;
 }
 
-/* true proves that the stack has fewer than SLOTS_MAX slots. */
+/* A result of true proves that the stack has fewer than SLOTS_MAX slots. */
 static bool is_shallow(lua_State *L)
 {
     lua_Debug frame;
@@ -185,8 +185,8 @@ static bool is_shallow(lua_State *L)
     return true;
 }
 
-/* Only the count of slots decides. The room on Lua's stack depends on the past, but by less than SLOTS_SLACK. So it
- * saves the count wherever the answer is clear. */
+/* Only the count of slots decides, but counting is slow. The free space on Lua's stack depends on the VM's history, but
+ * by less than SLOTS_SLACK. So that space gives the answer wherever it is far enough from the limit. */
 bool census_is_too_deep(lua_State *L, bool had_large_block)
 {
     lua_Debug frame;

@@ -18,12 +18,12 @@
 /* The weights, in bytes. A change to one of them changes the outcome of commands. */
 enum {
     CENSUS_TABLE = 56,
-    CENSUS_SLOT = 16,     /* an integer key with its value, a slot of the stack, or an upvalue of a C function */
+    CENSUS_SLOT = 16,     /* an integer key with its value, a stack slot, or an upvalue of a C function */
     CENSUS_FIELD = 24,    /* any other key with its value */
-    CENSUS_STRING = 25,   /* plus its length */
-    CENSUS_FUNCTION = 32, /* if it has upvalues */
-    CENSUS_CAPTURE = 8,   /* each upvalue of a Lua function ... */
-    CENSUS_VARIABLE = 40, /* ... and the variable itself, which functions may share */
+    CENSUS_STRING = 25,   /* a string, in addition to its length */
+    CENSUS_FUNCTION = 32, /* a function that has upvalues */
+    CENSUS_CAPTURE = 8,   /* each upvalue of a Lua function */
+    CENSUS_VARIABLE = 40, /* the variable behind such an upvalue, which functions may share */
     CENSUS_CALL = 64,
     CENSUS_ITERATOR = 200, /* the cursor of an iterator over a table of the state */
     /* The census cannot see the following things. They count from their creation on (budget_retain). */
@@ -38,14 +38,14 @@ enum {
 /* Lua interns short strings, so whether one is allocated depends on the VM's history. None has a larger block. */
 #define SHORT_STRING_BYTES 96
 
-/* The most that a census can find in a VM whose blocks have `allocated` bytes. With 32 bits, Lua needs at least half of
- * the weights. */
+/* Returns the most that a census can find in a VM whose blocks have `allocated` bytes. With 32-bit pointers, Lua
+ * allocates at least half of each weight. */
 static inline uint64_t census_bytes_bound(uint64_t allocated)
 {
     return allocated * (8 / sizeof(void *));
 }
 
-/* Call these in a hook. Both take a time that grows with the square of the number of nested calls. */
+/* Call these two functions in a hook. Both take a time that grows with the square of the number of nested calls. */
 
 /* Does the running thread hold more than `bytes_max`? What the app made while it loaded (frozen.c) does not count. Runs
  * no Lua code and makes no string. Raises only if the system has no memory. */

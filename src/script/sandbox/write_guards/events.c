@@ -41,7 +41,7 @@ static int operator_event(lua_State *L)
     return 1;
 }
 
-/* Returns between a half and all of the number of the caller's varargs; 0 for fewer than 16. */
+/* Returns between a half and all of the number of the caller's varargs, or 0 for fewer than 16. */
 static uint64_t weigh_varargs(lua_State *L)
 {
     lua_Debug caller;

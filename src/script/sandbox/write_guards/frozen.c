@@ -33,7 +33,7 @@ void frozen_check_raw(lua_State *L, int at)
                          ". If it is a template for the state, store copy(t)");
 }
 
-/* An empty table with a __newindex is never changed itself. */
+/* A frozen table that is empty and has a __newindex is a proxy: the assignment never changes it. */
 bool frozen_check(lua_State *L, int at)
 {
     int top = lua_gettop(L);
@@ -66,12 +66,12 @@ lua_Integer frozen_position(lua_State *L)
 /* ---- freezing ---- */
 
 struct walk {
-    int set, queue; /* on the stack; the set holds each value by its address, so that no address is used again */
+    int set, queue; /* Stack indexes. The set keeps its values alive, so no address is used again. */
     lua_Integer count;
 };
 
-/* Pops a value. */
-static void reach(lua_State *L, struct walk *walk)
+/* Pops a value. A table or function that is new to the walk joins the set and the queue. */
+static void visit(lua_State *L, struct walk *walk)
 {
     int at = lua_gettop(L);
     const void *address = lua_topointer(L, at);
@@ -85,14 +85,14 @@ static void reach(lua_State *L, struct walk *walk)
 
 static void freeze_table(lua_State *L, struct walk *walk, int at)
 {
-    lua_pushliteral(L, "__mode"); /* setmetatable would remove it later */
+    lua_pushliteral(L, "__mode"); /* setmetatable would remove this field, and must not change a frozen table. */
     lua_pushnil(L);
     lua_rawset(L, at);
-    if (lua_getmetatable(L, at)) reach(L, walk);
+    if (lua_getmetatable(L, at)) visit(L, walk);
     for (lua_pushnil(L); lua_next(L, at);) {
-        reach(L, walk);
+        visit(L, walk);
         lua_pushvalue(L, -1);
-        reach(L, walk);
+        visit(L, walk);
     }
 }
 
@@ -100,7 +100,7 @@ static void freeze_function(lua_State *L, struct walk *walk, int at)
 {
     for (int i = 1; lua_getupvalue(L, at, i); i++) {
         bool is_position = i == POSITION && lua_iscfunction(L, at) && lua_isinteger(L, -1);
-        reach(L, walk);
+        visit(L, walk);
         lua_pushboolean(L, true);
         if (is_position)
             lua_setupvalue(L, at, i);
@@ -136,7 +136,7 @@ void frozen_close(lua_State *L)
     lua_newtable(L);
     lua_newtable(L);
     lua_rotate(L, walk.set, -1);
-    reach(L, &walk);
+    visit(L, &walk);
     for (lua_Integer i = 1; i <= walk.count; i++) {
         (lua_rawgeti(L, walk.queue, i) == LUA_TTABLE ? freeze_table : freeze_function)(L, &walk, walk.queue + 1);
         lua_pop(L, 1);
