@@ -41,6 +41,7 @@ describe("a command cannot make the process hold much more than command_memory_m
     { "a constructor of nils", keeping("local t = { " .. NILS .. " }") },
     { "varargs that are nil", "local function f(...) " .. keeping "local t = { ... }" .. " end f(" .. NILS .. ")" },
     { "results that are nil", "local function f() return " .. NILS .. " end " .. keeping "local t = { f() }" },
+    { "constructors that never end", "local function f() return { " .. ("nil, "):rep(5000) .. "f() } end f()" },
     { "table.pack", keeping("local t = table.pack(" .. NILS .. ")") },
     { "fields that are nil", keeping("local t = { " .. fields "nil" .. "}") },
     { "one field, many times", keeping("local t = { " .. ("f = 1, "):rep(130) .. "}") },

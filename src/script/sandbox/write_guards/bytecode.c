@@ -20,8 +20,8 @@
  * Charges: Lua's hook counts every instruction as one step. Three instructions can take any amount of memory: `...`,
  * a large constructor, and a closure with many upvalues. A call of the same kind charges for them first (budget.h).
  *
- * Empty slots: the census cannot see the slots of a table that hold nil. So a large constructor reserves little in
- * advance, and its table is replaced by a compact copy. Each assignment of nil is reported before it happens.
+ * Empty slots: the census cannot see the slots of a table that hold nil. So the slots of a large constructor count
+ * while it runs, and then its table is replaced by a compact copy. Each assignment of nil is reported in advance.
  *
  * Scopes: the census (census.h) reads the variables that the debug information calls active. Lua's compiler leaves some
  * active where their registers hold stale values. Here their scopes are made exact.
@@ -94,9 +94,10 @@ enum {
 struct instruction {
     uint32_t word;
     int line;
-    int locals;  /* The registers from this one on are temporary. */
-    int reached; /* 1 + the first instruction that jumps here, or 0 if none does. */
-    int new_pc;  /* Where the instruction begins in the new code, with all that is put before it. */
+    int locals;   /* The registers from this one on are temporary. */
+    int reached;  /* 1 + the first instruction that jumps here, or 0 if none does. */
+    int new_pc;   /* Where the instruction begins in the new code, with all that is put before it. */
+    int reserved; /* The value of CHARGE_RESERVE for a constructor's NEWTABLE and for its last SETLIST. */
     bool guarded;
     bool may_clear; /* It may assign nil into a table. */
     bool ends_list; /* It is the last SETLIST of a constructor that may have many items. */
@@ -396,14 +397,15 @@ static uint32_t write_guard(struct buffer *out, struct instruction write, uint32
 
 /* ---- charges ---- */
 
-static void write_charge_of(const struct function *f, enum charge_event event, int steps, struct buffer *out)
+static void write_charge_of(const struct function *f, enum charge_event event, int value, struct buffer *out)
 {
-    write_call(out, LOADI | (uint32_t)(LOADI_ZERO + steps) << 15, (uint32_t)f->registers, METHOD_EQ, event);
+    write_call(out, LOADI | (uint32_t)(LOADI_ZERO + value) << 15, (uint32_t)f->registers, METHOD_EQ, event);
 }
 
 static void write_charge(const struct function *f, int pc, struct buffer *out)
 {
     if (op_of(f->code[pc]) == VARARG && c_of(f->code[pc]) == 0) write_charge_of(f, CHARGE_VARARGS, 0, out);
+    if (f->code[pc].reserved > 0) write_charge_of(f, CHARGE_RESERVE, f->code[pc].reserved, out);
     for (int slots = slots_of(f, pc); slots > FREE_SLOTS; slots -= LOADI_ZERO)
         write_charge_of(f, CHARGE_STEPS, slots < LOADI_ZERO ? slots : LOADI_ZERO, out);
 }
@@ -412,13 +414,18 @@ static void write_charge(const struct function *f, int pc, struct buffer *out)
 
 static void find_list_ends(struct function *f)
 {
-    bool continues[256] = {0}; /* for each register: its constructor has a later SETLIST */
+    struct instruction *last[256] = {0}; /* For each register: the last SETLIST of its constructor. */
     for (int pc = f->count - 1; pc >= 0; pc--) {
-        struct instruction *now = &f->code[pc];
-        if (op_of(*now) == NEWTABLE) continues[a_of(*now)] = false;
-        if (op_of(*now) != SETLIST || continues[a_of(*now)]) continue;
-        continues[a_of(*now)] = true;
-        now->ends_list = b_of(*now) == 0 || b_of(*now) + c_of(*now) > FREE_SLOTS || now->word & FLAG_K;
+        struct instruction *now = &f->code[pc], **end = &last[a_of(*now)];
+        if (op_of(*now) == SETLIST && !*end) {
+            *end = now;
+            now->ends_list = b_of(*now) == 0 || b_of(*now) + c_of(*now) > FREE_SLOTS || now->word & FLAG_K;
+        } else if (op_of(*now) == NEWTABLE && *end) {
+            int units = (*end)->ends_list ? slots_of(f, pc) / RESERVE_SLOTS : 0;
+            now->reserved = units < LOADI_ZERO ? units : LOADI_ZERO;
+            (*end)->reserved = -now->reserved;
+            *end = NULL;
+        }
     }
 }
 
@@ -437,6 +444,7 @@ static void write_compaction(const struct function *f, int pc, struct buffer *ou
     struct instruction list = f->code[pc - is_second_word];
     if (!list.ends_list || (list.word & FLAG_K && !is_second_word)) return;
     write_call(out, (uint32_t)(MOVE | a_of(list) << 16), (uint32_t)a_of(list), METHOD_EQ, CHARGE_COMPACT);
+    if (list.reserved < 0) write_charge_of(f, CHARGE_RESERVE, list.reserved, out);
 }
 
 /* ---- length, and Lua 5.1 ---- */

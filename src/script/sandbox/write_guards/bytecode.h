@@ -28,8 +28,10 @@ enum charge_event {
     CHARGE_STEPS,      /* The value is the price of the next instruction. */
     CHARGE_VARARGS,    /* The next instruction copies `...`. */
     CHARGE_EMPTY_SLOT, /* The next instruction assigns nil into the value. */
+    CHARGE_RESERVE,    /* A constructor takes so many times RESERVE_SLOTS slots, or gives them back if negative. */
     CHARGE_COMPACT,    /* A constructor has made the value. The event returns a copy without empty slots. */
 };
+#define RESERVE_SLOTS 16
 /* These names mean something in Lua 5.4. They have a suffix in the text, which is taken off in the dump. */
 #define BYTECODE_NAMES       "goto, _ENV, close, const"
 #define BYTECODE_NAME_SUFFIX "_in_Lua_5_1"

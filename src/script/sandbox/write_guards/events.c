@@ -7,6 +7,7 @@
 #include "script/sandbox/math.h"
 #include "script/sandbox/sandbox.h"
 #include "script/sandbox/write_guards/bytecode.h"
+#include "script/sandbox/write_guards/census.h"
 
 /* (0, the value that is assigned into): returns the value that must get the assignment.
  * (1, the number of the caller's upvalue that is assigned to): returns nothing. Both raise if the target is frozen. */
@@ -58,6 +59,7 @@ static int charge_event(lua_State *L)
     case CHARGE_STEPS: budget_charge(L, (uint64_t)lua_tointeger(L, 2)); break;
     case CHARGE_VARARGS: budget_charge(L, weigh_varargs(L)); break;
     case CHARGE_EMPTY_SLOT: sandbox_count_empty_slot(L, 2); break;
+    case CHARGE_RESERVE: budget_retain(L, (uint64_t)(lua_tointeger(L, 2) * RESERVE_SLOTS * CENSUS_SLOT)); break;
     case CHARGE_COMPACT: sandbox_compact(L); break;
     }
     return 1;
