@@ -66,7 +66,7 @@ bool value_is_storable(lua_State *L, int index);
  * VALUE_METATABLE is for tables that serve as metatables, which cannot be stored. */
 enum value_tag { VALUE_UNTAGGED, VALUE_OBJECT, VALUE_ARRAY, VALUE_UNDECIDED, VALUE_METATABLE };
 enum value_tag value_tag_of(lua_State *L, int index);
-bool value_has_own_tag(lua_State *L, int index);                  /* Was its metatable set by value_set_tag? */
+bool value_has_own_tag(lua_State *L, int index);                 /* Was its metatable set by value_set_tag? */
 void value_set_tag(lua_State *L, int index, enum value_tag tag); /* Replaces the metatable of a table. */
 /* The body of a Lua function that tags its argument, or a new table for nil, and returns it. Raises. */
 int value_tag_argument(lua_State *L, enum value_tag tag);

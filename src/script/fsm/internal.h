@@ -101,6 +101,7 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
                          const struct slice *config, struct error *error);
 
 /* ---- batch.c ---- */
+/* Runs the calls of a batch. Commands need `writes`. Replies like the machine's apply. */
 enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struct buffer *reply);
 void fsm_take_redis(lua_State *L, int module); /* Checks and keeps module.redis. Raises. */
 int fsm_push_denied(lua_State *L);             /* Pushes ctx.denied and returns 1, or returns 0 if nothing is denied. */
@@ -162,7 +163,6 @@ void fsm_replace_root(lua_State *L, int at);
 
 /* ---- state.c ---- */
 extern const struct sandbox_handles fsm_handle_operations;
-void fsm_push_value(struct fsm *fsm, struct state_value value);
 /* These three return the table of a handle, and raise for other values. fsm_check_table also records that a live query
  * reads all of the table. fsm_check_writable also raises in a query. */
 struct state_table *fsm_table_of(lua_State *L, int at);

@@ -32,7 +32,7 @@ struct state_table *fsm_check_writable(lua_State *L, int at)
 
 /* ---- values for Lua ---- */
 
-void fsm_push_value(struct fsm *fsm, struct state_value value)
+static void push_value(struct fsm *fsm, struct state_value value)
 {
     fsm->reads++;
     if (!tree_push_plain(fsm->L, value)) fsm_push_table(fsm, value.table);
@@ -68,7 +68,7 @@ static void copy_out(lua_State *L, struct state_table *table, int depth)
         if (value.type == STATE_TABLE)
             copy_out(L, fsm_follow_link(fsm_of(L), value.table), depth + 1);
         else
-            fsm_push_value(fsm_of(L), value);
+            push_value(fsm_of(L), value);
         lua_rawset(L, -3);
     }
 }
@@ -142,7 +142,7 @@ INLINE_CALLS int fsm_handle_index(lua_State *L)
     struct state_key key;
     if (!tree_to_key(L, 2, &key)) return 0;
     if (state_reading) state_read_key(table, key);
-    fsm_push_value(fsm_of(L), state_get(table, key));
+    push_value(fsm_of(L), state_get(table, key));
     return 1;
 }
 
@@ -193,7 +193,7 @@ static int walk_next(lua_State *L)
     if (walk->options.after && state_key_compare(key, *walk->options.after) == 0) return walk_next(L);
     walk->options.limit--;
     tree_push_key(L, key);
-    fsm_push_value(fsm_of(L), value);
+    push_value(fsm_of(L), value);
     return 2;
 }
 
@@ -249,7 +249,7 @@ static int handle_next(lua_State *L)
         return 1;
     }
     tree_push_key(L, key);
-    fsm_push_value(fsm_of(L), value);
+    push_value(fsm_of(L), value);
     return 2;
 }
 
@@ -307,7 +307,7 @@ static int remove_element(lua_State *L, lua_Integer length, lua_Integer at)
 {
     struct state_table *table = fsm_check_writable(L, 1);
     struct state_value value = state_get(table, state_key_integer(at));
-    fsm_push_value(fsm_of(L), value);
+    push_value(fsm_of(L), value);
     if (value.type == STATE_NIL) return 1;
     if (at <= length) {
         rotate(L, table, at, length);
