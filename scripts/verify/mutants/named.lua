@@ -302,7 +302,7 @@ return {
     "if (skip_due(host, entry->index)) return refuse_skipped(host);", "if (!ON) ...",
     "if (deploying(host) && skip_due(host, entry->index)) deploy_abandon(host);", "if (!ON) ..." },
   { "migrate_half_kept", "what a migrate that fails had changed by then stays",
-    "} else { `state_rollback(next->state);` code = error_set(", "if (ON) state_commit(next->state); else ..." },
+    "`state_rollback(next->state);` code = error_set(", "if (ON) state_commit(next->state); else ..." },
   { "clock_of_leader", "a leader believes its own clock, whatever those of a majority show",
     "ahead_us < clock->max_us) clock->max_us = ahead_us; } `return true;`",
     "const struct member *own = member_find(host, host->identity.id); " ..
