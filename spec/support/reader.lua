@@ -14,7 +14,7 @@ local reader = {}
 reader.__index = reader
 
 local PORTS = { "5001", "5002", "5003", "9091", "9092", "9093", "5004", "9094", "6380", "6381", "6382" }
-local LOOKS = { health = true, status = true, members = true, events = true }
+local READ_ONLY = { health = true, status = true, events = true }
 local UNITS = { us = "", ms = "", s = "", bytes = "", kB = "", MB = "" }
 
 function reader.new(folder)
@@ -105,7 +105,7 @@ function reader.command(topic, start, adapt, code)
   return ended, text
 end
 
--- A command that only looks is repeated until it prints what is shown: people type more slowly than a spec.
+-- A command that only reads is repeated until it prints what is shown: people type more slowly than a spec.
 function reader:type(command, shown, varies)
   local job, name = command:match "^(.*) & (%w+)=%$!$"
   if job then
@@ -126,7 +126,8 @@ function reader:type(command, shown, varies)
     text = text:gsub(":%d+", self.shown):gsub(self.folder:gsub("%p", "%%%0"), "/srv"):gsub("\r\n", "\n")
     return plain(text):find(pattern), ("$ %s\n%s"):format(command, text)
   end
-  if LOOKS[command:match "^moonclave (%l+)"] or command:find "^curl" and not command:find " %-[dX] " then
+  local only_reads = READ_ONLY[command:match "^moonclave (%l+)"] or command:find "^moonclave member list"
+  if only_reads or command:find "^curl" and not command:find " %-[dX] " then
     return cluster.eventually(shown, prints_it)
   end
   assert(prints_it())
