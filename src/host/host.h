@@ -59,13 +59,13 @@ enum host_snapshot_kind {
 
 struct host_snapshot_job {
     enum host_snapshot_kind kind;
-    uint64_t token;                 /* repeated in the report; 0: no report (ABORT, COMPACT) */
-    struct raft_snapshot_meta meta; /* BEGIN, FINISH, RECEIVE, INSTALL; READ and COMPACT use only the index. The
-                                       configuration is borrowed for the call */
-    uint64_t offset;                /* READ, RECEIVE */
-    size_t max_bytes;               /* READ */
-    struct raft_payload bytes;      /* WRITE, RECEIVE: take a reference to keep them */
-    raft_index up_to;               /* COMPACT */
+    uint64_t token; /* repeated in the report; 0: no report (ABORT, COMPACT) */
+    /* For BEGIN, FINISH, RECEIVE and INSTALL; READ and COMPACT use only the index. The configuration is borrowed. */
+    struct raft_snapshot_meta meta;
+    uint64_t offset;           /* READ, RECEIVE */
+    size_t max_bytes;          /* READ */
+    struct raft_payload bytes; /* WRITE, RECEIVE: take a reference to keep them */
+    raft_index up_to;          /* COMPACT */
 };
 
 /* The result of a job. DISK_FULL means that the job was not done: an unfinished snapshot of this node is deleted and
@@ -170,8 +170,7 @@ struct host_options {
     const char *address;              /* advertised host:port */
     const char *const *peers;         /* --peers: host:port or id=host:port; null: not given. Copied */
     size_t peer_count;
-    const char *const *join; /* --join: addresses of members, for an uninitialized node that asks to join; null: not
-                                given. Copied */
+    const char *const *join; /* --join: addresses of members; null: not given. Copied */
     size_t join_count;
     struct slice labels; /* for --join: a msgpack map of texts, or empty. Copied */
     struct slice bundle; /* the local app (script/bundle.h), or empty. Copied */
@@ -183,8 +182,8 @@ struct host_options {
     enum host_consistency consistency; /* as last passed to ports.store_consistency */
     bool redact_state;     /* keys and values of the state appear only in the log, not in events or host_divergence */
     size_t apply_slice_us; /* time limit for applying in one turn; 0: none */
-    const struct setting_sources *sources; /* where each setting came from. Null: every setting that is not the default
-                                              came from a flag. Copied */
+    /* Where each setting came from; copied. Null means that every setting that is not the default came from a flag. */
+    const struct setting_sources *sources;
 };
 
 /* Copies all arguments; machine.context stays the property of the caller. */

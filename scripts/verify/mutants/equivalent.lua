@@ -13,11 +13,8 @@ local SPARE = "the array has a place for the server itself, which is not in it: 
 local HANDED = "no change is taken meanwhile, and what ends a joint configuration keeps its voters"
 local MADE = "whoever asks has it decoded, or built by configuration.c: both refuse such; this guards raft.h"
 local SPEED = "a shortcut: the long way finds nothing to do"
-local NO_PORT = "a port that was not read is 0, which is refused"
-local WHOLE = "read_order has checked that the arguments are exactly one whole value"
+local WHOLE = "admin_request_read has checked that the arguments are exactly one whole value"
 local ELECTED = "a leader's term and leader change only after it has stepped down"
-local IDLE = "the members get more turns, in which nothing is due"
-local CALLED = "a transfer ends with a change of role or a failure, and both give the members a turn"
 
 return {
   -- ---- host ----
@@ -26,19 +23,19 @@ return {
   ["host/members/admin.c admin_turn remove: host->role == RAFT_LEADER"] =
     "only a leader's status has peers, who may catch up",
   ["host/members/admin.c promote_one remove: host->roster->learner_count == 0"] = SPEED,
-  ["host/members/admin.c read_address remove: raft_address_split(out, host, &port)"] =
+  ["host/core/core.c address_valid remove: raft_address_split(address, name, &port)"] =
     "where there is no address no port is read",
   ["host/members/compare.c holds remove: member != NULL"] = "every server of the configuration is a member",
-  ["host/members/compare.c has_spoken remove: member != NULL"] = "every server of the configuration is a member",
-  ["host/members/compare.c beat remove: host->role == RAFT_LEADER"] = "the core refuses a transfer in any other role",
+  ["host/members/compare.c has_answered remove: member != NULL"] = "every server of the configuration is a member",
+  ["host/members/compare.c on_heartbeat remove: host->role == RAFT_LEADER"] =
+    "the core refuses a transfer in any other role",
   ["host/members/contacts.c contact_prove_lead remove: host->role != RAFT_LEADER"] =
     "the core refuses a proposal in any other role",
   ["host/replica/difference.c descend bound: order <= 0"] = EQUAL,
   ["host/replica/snapshot.c compact_last bound: index > trailing"] = EQUAL,
   ["host/replica/snapshot.c compact_last bound: from > up_to + 1"] = EQUAL,
-  ["host/replica/replica.h snapshot_due bound: host->divergence->loan.least > snapshots->index"] = SPEED,
   ["host/replica/apply.c hold never: apply->held_at > apply->held_capacity / 2"] = MEMORY,
-  ["host/replica/apply.c let_go never: apply->held_count == 0"] = MEMORY,
+  ["host/replica/apply.c apply_release never: apply->held_count == 0"] = MEMORY,
   ["host/replica/apply.c answer_index never: host->waiters.lists[WAITER_PROPOSED].count == 0"] = SPEED,
   ["host/replica/apply.c next_entry bound: apply->held_bytes < READ_AHEAD_BYTES / 2"] =
     "the next piece is asked for one entry sooner or later, at exactly that many bytes",
@@ -46,8 +43,9 @@ return {
     "entry.c and wire decode no such type: a newer program's entry ends the node before; this guards the table",
   ["host/replica/apply.c apply_new bound: entry->type >= RAFT_ENTRY_TYPES"] =
     "entry.c and wire decode no such type: a newer program's entry ends the node before; this guards the table",
-  ["host/core/answer.c read_order remove: mp_read_array(&reader, &count)"] = "what is no list has no two elements",
-  ["host/core/answer.c read_order remove: mp_read_string(&reader, action)"] =
+  ["host/core/answer.c admin_request_read remove: mp_read_array(&reader, &count)"] =
+    "what is no list has no two elements",
+  ["host/core/answer.c admin_request_read remove: mp_read_string(&reader, action)"] =
     "what is no text is the name of no action",
   ["host/members/bootstrap.c bootstrap_init never: count == 0"] =
     "bootstrap_begin refuses an empty list in its own words; a member's is never looked at",
@@ -59,8 +57,8 @@ return {
     "the last one is the effective one, in which it looks for itself when the core starts",
   ["host/members/members.c members_remember never: raft_configuration_decode(bytes, &configuration, NULL) != " ..
     "ERROR_OK"] = "what cannot be read names nobody, and the core does not start with it",
-  ["host/members/members.c members_leave remove: host_runs(host)"] =
-    "who is blank was no member; who stops or has given up is not to be told to stop",
+  ["host/members/members.c check_own_removal remove: host_runs(host)"] =
+    "an uninitialized node was no member; a node that stops or has ended need not stop again",
   ["host/replica/restore_log.c read_payload never: !mp_read_array(&reader, &count) || !mp_read_string(&reader, " ..
     "&name)"] = "what is no list, or begins with no text, has no step's name",
   ["host/replica/restore_log.c read_payload remove: !mp_read_array(&reader, &count)"] =
@@ -72,39 +70,38 @@ return {
     "stage_end is harmless where nothing is staged (machine.h), and there is nothing else to free",
   ["host/replica/skip.c note never: !read_payload(entry->payload.bytes, &skip.index)"] =
     "it would be noted as one of index 0, which no entry has",
-  ["host/replica/skip.c skip_passed remove: skips->deadly == 0"] =
+  ["host/replica/skip.c skip_passed remove: skips->crash_index == 0"] =
     "nothing is being applied: that it is over is said once more",
-  ["host/replica/snapshot.c snapshot_note bound: snapshots->bytes - newest->bytes <= host->settings.trailing_bytes " ..
-    "/ TRAIL_MARKS"] = "about so many bytes: a mark an entry sooner or later",
-  ["host/replica/snapshot.c keep_from bound: snapshots->bytes - mark->bytes >= host->settings.trailing_bytes"] =
+  ["host/replica/snapshot.c snapshot_note bound: snapshots->bytes - newest->bytes <= " ..
+    "host->settings.trailing_bytes / LOG_SAMPLES"] = "about so many bytes: a sample an entry sooner or later",
+  ["host/replica/snapshot.c keep_from bound: snapshots->bytes - sample->bytes >= host->settings.trailing_bytes"] =
     "about so many bytes: a mark more or less",
-  ["host/replica/snapshot.c keep_from bound: mark->index > 0"] = "a mark that is not there keeps from 1 on, as 0 does",
+  ["host/replica/snapshot.c keep_from bound: sample->index > 0"] =
+    "a sample that is not there keeps from 1 on, as 0 does",
   ["host/replica/snapshot.c write_slice bound: " ..
     "snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES)"] =
     "a piece of exactly that size, or one slice longer",
   ["host/replica/system.c add_setting bound: name.size < sizeof text"] = "no setting has a name of that length",
   ["host/requests/status.c write_member bound: status->last_index > match"] = EQUAL,
-  ["host/requests/submit.c intake_copy bound: body.size > INTAKE_BYTES / 4"] = MEMORY,
-  ["host/requests/submit.c intake_copy bound: host->front->intake_used + body.size > INTAKE_BYTES"] = MEMORY,
   ["host/core/waiters.c before bound: a->wake_us < b->wake_us"] = "they differ here",
-  ["host/core/waiters.c before bound: a->order < b->order"] = "no two waiters have one order; none meets itself",
+  ["host/core/waiters.c before bound: a->arrival < b->arrival"] = "no two waiters arrive together; none meets itself",
 
   ["host/requests/forward.c forward_or_park remove: !host_runs(host)"] =
-    "who is blank or left alone knows no leader, or has answered everyone",
+    "an uninitialized node knows no leader, and a draining one has answered everyone",
   ["host/requests/forward.c forward_or_park remove: is_self(host, leader->id.text)"] =
     "who is its own leader leads: what comes to it does not come here",
 
   ["host/requests/host.c host_turn remove: !host->dead"] = "one turn more, which a dead host ends at once",
   ["host/requests/host.c host_receive remove: is_self(host, message->to.text)"] =
     "the core asks the same",
-  ["host/core/core.c host_fatal never: host->dead"] = "doors are closed and loops end then: nobody comes here twice",
+  ["host/core/core.c host_fatal never: host->dead"] = "a dead host ignores all calls, and its loops end",
   ["host/requests/host.c update_ready remove: host_runs(host)"] =
     "host_ready asks whether it stops or is dead; a blank one has no leader",
   ["host/requests/host.c update_ready remove: host->stop.stage == STOP_NONE"] = "host_ready asks the same",
   ["host/requests/host.c update_ready remove: able"] = "until it is able, what was noted is noted anew each time",
   ["host/members/policy.c policy_read_action remove: mp_read_array(reader, &two)"] =
     "what is no list has no two elements",
-  ["host/members/policy_view.c policy_peer bound: i < status->peer_count"] =
+  ["host/members/policy_view.c peer_status bound: i < status->peer_count"] =
     "the place behind the last peer bears the id of nobody who is looked for: all of them but the leader are peers",
   ["host/members/policy_view.c write_server bound: last > match"] = EQUAL,
   ["host/replica/propose.c propose_turn remove: host_runs(host)"] = "a proposal cannot end the node",
@@ -116,12 +113,11 @@ return {
   ["host/requests/stop.c answer_the_rest remove: (state == WAITER_PROPOSED || state == WAITER_FORWARDED || state == " ..
     "WAITER_TRANSFER)"] = "everyone else was refused as the stop began",
   ["host/core/answer.c answer_error remove: message == NULL"] = "nobody gives a text of its own with a script's error",
-  ["host/requests/submit.c intake_copy never: body.size == 0"] = MEMORY,
   ["host/replica/system.c app_string never: app == NULL"] = "nobody asks before there is one",
   ["host/replica/system.c init_payload_decode remove: !mp_map_get(bytes, \"settings\", &settings)"] =
     "what is not there is empty, and no map",
   ["host/requests/effects.c on_role negate: host->role == RAFT_LEADER"] = LOG_ONLY,
-  ["host/core/waiters.c heap_up remove: before(waiter, waiters->heap[(place - 1) / 2])"] =
+  ["host/core/waiters.c heap_up remove: before(waiter, waiters->heap[(index - 1) / 2])"] =
     "whoever is added or moved sinks to its place right after",
   ["host/requests/effects.c on_role negate: !raft_id_equal(&host->leader, &effect->role.leader) || host->term != " ..
     "effect->role.term"] = LOG_ONLY,
@@ -131,30 +127,30 @@ return {
   ["host/core/waiters.c waiter_index_add never: index->count == index->slot_count"] =
     "chains grow instead of the table",
   ["host/core/waiters.c waiter_index_find remove: fits"] =
-    "a log index and a forward ticket, which begins at random in 64 bits, would have to be one number",
+    "a log index and a forward id, which begins at random in 64 bits, would have to be one number",
 
   ["host/replica/propose.c propose_turn never: !host_runs(host)"] =
     "who does not run leads nobody, or has refused all commands",
   ["host/replica/propose.c gather remove: before > 0"] =
     "the core refuses it then, and the answer is the same",
-  ["host/requests/submit.c intake_copy invert: host->front->intake_used + body.size > INTAKE_BYTES"] = MEMORY,
   ["host/requests/effects.c on_role invert: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
   ["host/requests/effects.c on_role invert: host->term != effect->role.term"] = LOG_ONLY,
   ["host/core/waiters.c heap_remove never: last == waiter"] =
     "the last one is not before its parent, and has no children",
 
   ["host/members/contacts.c contact_heard never: host->roster->contact_count == 0"] = SPEED,
-  ["host/members/bootstrap.c bootstrap_wakes_us remove: !raft_id_none(&bootstrap->door)"] =
+  ["host/members/bootstrap.c bootstrap_wakes_us remove: !raft_id_none(&bootstrap->target)"] =
     "until a member is known that can be asked, there is no time to ask at",
   ["host/replica/propose.c batch_accepted never: !waiter_is_deduplicated(waiter)"] = MEMORY,
   ["host/replica/propose.c batch_refused remove: code == ERROR_NOT_LEADER"] = ROOM,
   ["host/replica/propose.c batch_refused invert: code == ERROR_NOT_LEADER"] = ROOM,
-  ["host/replica/propose.c refuse remove: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
-  ["host/replica/propose.c refuse invert: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
-  ["host/replica/propose.c refuse remove: passes"] = "a leader with a full disk leads no more: it is want of room",
-  ["host/replica/propose.c refuse remove: may_ask_again(host, waiter)"] =
+  ["host/replica/propose.c batch_refused remove: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
+  ["host/replica/propose.c batch_refused invert: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
+  ["host/replica/propose.c batch_refused remove: temporary"] =
+    "a leader with a full disk leads no more: the code is OVERLOADED",
+  ["host/replica/propose.c batch_refused remove: may_ask_again(host, waiter)"] =
     "who may not be asked again was parked earlier in this turn",
-  ["host/requests/reads.c ask never: !host_runs(host)"] =
+  ["host/requests/reads.c reads_ask remove: !host_runs(host)"] =
     "queries gather with one who runs; one that stops has told them",
   ["host/replica/sessions.c sessions_advance bound: clock_ms > sessions->clock_ms"] = EQUAL,
   ["host/replica/sessions.c admit_in_session never: sessions->bytes < settings->session_bytes_max"] =
@@ -165,38 +161,37 @@ return {
   ["host/replica/sessions.c renew_session bound: acknowledged > session->floor"] = EQUAL,
   ["host/replica/sessions.c touch never: session->active_ms == sessions->clock_ms"] = MOMENT,
   ["host/replica/sessions.c raise_floor bound: floor <= session->floor"] = "nothing is kept up to the floor",
-  ["host/replica/sessions_bytes.c take_root remove: state_is_object(root)"] =
+  ["host/replica/sessions.c take_root remove: state_is_object(root)"] =
     "its version was found in it: it is a map",
-  ["host/replica/sessions_bytes.c take_root remove: state_count(root) == 5"] = AGAIN,
-  ["host/replica/sessions_bytes.c take_root remove: map"] = AGAIN,
-  ["host/replica/sessions_bytes.c take_root remove: take_integer(tree, \"age_ms\", &sessions->age_ms)"] = AGAIN,
-  ["host/replica/sessions_bytes.c take_root remove: take_integer(tree, \"clock_ms\", &sessions->clock_ms)"] = AGAIN,
-  ["host/replica/sessions_bytes.c take_root remove: take_integer(tree, \"version\", &version)"] =
+  ["host/replica/sessions.c take_root remove: state_count(root) == 5"] = AGAIN,
+  ["host/replica/sessions.c take_root remove: map"] = AGAIN,
+  ["host/replica/sessions.c take_root remove: take_integer(sessions, \"age_ms\", &sessions->age_ms)"] = AGAIN,
+  ["host/replica/sessions.c take_root remove: take_integer(sessions, \"clock_ms\", &sessions->clock_ms)"] = AGAIN,
+  ["host/replica/sessions.c take_root remove: take_integer(sessions, \"version\", &version)"] =
     "its version was read before",
-  ["host/replica/sessions_bytes.c take_root remove: numbers"] = AGAIN,
-  ["host/replica/sessions_bytes.c take_integer never: found.type != STATE_INTEGER"] = AGAIN,
-  ["host/replica/sessions_bytes.c read_session remove: reply.type != STATE_STRING"] =
+  ["host/replica/sessions.c take_root remove: numbers"] = AGAIN,
+  ["host/replica/sessions.c take_integer never: found.type != STATE_INTEGER"] = AGAIN,
+  ["host/replica/sessions.c read_session remove: reply.type != STATE_STRING"] =
     "what is no string has no bytes here",
-  ["host/replica/sessions_bytes.c take_keys remove: key.is_string"] = "what is no string has no bytes here",
-  ["host/replica/sessions_bytes.c take_keys remove: value.type == STATE_STRING"] =
+  ["host/replica/sessions.c take_keys remove: key.is_string"] = "what is no string has no bytes here",
+  ["host/replica/sessions.c take_keys remove: value.type == STATE_STRING"] =
     "what is no string has no bytes here",
-  ["host/replica/sessions_bytes.c take_keys remove: valid"] = "the loop is left as soon as it is not",
-  ["host/replica/sessions_bytes.c by_time bound: first->time_ms < second->time_ms"] = "they differ here",
-  ["host/replica/sessions_bytes.c by_time negate: first->id < second->id"] = MOMENT,
-  ["host/replica/sessions_bytes.c by_time bound: first->id < second->id"] = MOMENT,
-  ["host/replica/sessions_bytes.c by_time negate: first->id > second->id"] = MOMENT,
-  ["host/replica/sessions_bytes.c by_time bound: first->id > second->id"] = MOMENT,
+  ["host/replica/sessions.c take_keys remove: valid"] = "the loop is left as soon as it is not",
+  ["host/replica/sessions.c by_time bound: first->time_ms < second->time_ms"] = "they differ here",
+  ["host/replica/sessions.c by_time negate: first->id < second->id"] = MOMENT,
+  ["host/replica/sessions.c by_time bound: first->id < second->id"] = MOMENT,
+  ["host/replica/sessions.c by_time negate: first->id > second->id"] = MOMENT,
+  ["host/replica/sessions.c by_time bound: first->id > second->id"] = MOMENT,
   ["host/requests/submit.c route remove: waiter->kind == REQUEST_ADMIN"] =
     "who has forwarded it looks at the code, and knows the leader's address",
   ["host/requests/submit.c route remove: host_runs(host)"] =
-    "who is blank knows no leader, and who stops has refused it above",
+    "an uninitialized node knows no leader, and a stopping one has refused it above",
 
   ["host/members/config.c read_change remove: map"] =
     "behind a name that cannot be read nothing is added, and the answer is the same",
   ["host/members/config.c add_pair bound: name.size < sizeof key"] = "either way it is cut to what fits",
   ["host/requests/status.c write_last_contact bound: now_us > host->heard_us"] = EQUAL,
-  ["host/core/monitor.c watch_completed bound: took_us > watch->disk.longest_us"] = EQUAL,
-  ["host/core/monitor.c watch_peers remove: host->role != RAFT_LEADER"] = "only a leader's status has peers",
+  ["host/core/monitor.c monitor_write_ended bound: took_us > monitor->disk.longest_us"] = EQUAL,
   ["host/requests/status.c host_load bound: now_us > disk_us"] = EQUAL,
   ["host/requests/status.c host_load bound: now_us > none_us"] = EQUAL,
 
@@ -205,71 +200,49 @@ return {
     "mp_map_get has skipped the whole list",
   ["host/requests/health_report.c health_report_read remove: mp_skip(&reader, &item) (2)"] =
     "mp_map_get has skipped the whole list",
-  ["host/members/clocks.c right_us bound: time_us < clock->least_us"] = EQUAL,
+  ["host/members/clocks.c right_us bound: time_us < clock->min_us"] = EQUAL,
   ["host/members/clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
-  ["host/members/clocks.c clock_hear remove: host->role != RAFT_LEADER"] = AFRESH,
+  ["host/members/clocks.c clocks_on_result remove: host->role != RAFT_LEADER"] = AFRESH,
   ['host/members/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] =
     "a name that was not read is empty, which is not valid",
-  ["host/members/loss.c compare remove: index == 0"] = SPEED,
-  ["host/members/addresses.c places_turn remove: !roster->places_differ"] = SPEED,
-  ["host/members/memory_limit.c room_said remove: raft_id_equal(&candidate->id, &member->id)"] =
+  ["host/members/loss.c loss_check remove: index == 0"] = SPEED,
+  ["host/members/addresses.c addresses_turn remove: !roster->addresses_differ"] = SPEED,
+  ["host/members/members.c candidate_info remove: raft_id_equal(&candidate->id, &member->id)"] =
     "two servers would have to draw the same incarnation",
-  ["host/members/memory_limit.c room_choose remove: least == 0 (2)"] = "the result is 0, which is the default",
-  ["host/members/memory_limit.c room_choose bound: room > ROUND"] = EQUAL,
-  ["host/replica/clock.c passed_us bound: clock->apart_us < 0"] = EQUAL,
+  ["host/members/bootstrap.c choose_state_limit remove: smallest == 0 (2)"] = "the result is 0, which is the default",
+  ["host/members/bootstrap.c choose_state_limit bound: limit > MIB"] = EQUAL,
+  ["host/replica/clock.c passed_us bound: clock->correction_us < 0"] = EQUAL,
   ["host/replica/clock.c clock_correct bound: behind_us > 0"] = EQUAL,
   ["host/replica/clock.c clock_correct bound: behind_us > 0 (2)"] = EQUAL,
   ["host/replica/clock.c clock_correct bound: ahead_us > 0"] = EQUAL,
-  ["host/replica/deploy.c entry_at remove: index < former->index"] = "the difference wraps around, beyond any count",
+  ["host/replica/deploy.c entry_at remove: index < previous->index"] = "the difference wraps around, beyond any count",
   ["host/requests/effects.c on_role remove: !was_leader"] = ELECTED,
-  ["host/requests/effects.c on_role remove: host->role == RAFT_LEADER (2)"] = SPEED,
-  ["host/requests/effects.c on_role remove: !was_leader (2)"] = ELECTED,
-  ["host/requests/requests.h disown_due remove: host->waiters.lists[WAITER_PROPOSED].count > 0"] = SPEED,
-  ["host/requests/requests.h disown_due bound: host->waiters.lists[WAITER_PROPOSED].count > 0"] = SPEED,
-  ["host/requests/requests.h reads_due bound: host->waiters.lists[WAITER_STALE].count > 0"] = SPEED,
+  ["host/requests/reads.c reads_run bound: host->waiters.lists[WAITER_STALE].count > 0"] = SPEED,
   ["host/requests/reads.c leave_unreachable remove: !round->answered"] = "an unanswered round has index 0",
   ["host/requests/submit.c route bound: full_until_us(host) < waiter->wake_us"] = EQUAL,
-  ["host/members/admin.c argument_true remove: mp_read_boolean(&reader, &is)"] = "`is` stays false",
   ["host/members/admin.c take_labels remove: mp_read(&reader, &item)"] = WHOLE,
   ["host/members/admin.c add_server remove: wants != NULL"] = "null removes a label, and a new server has none",
   ["host/members/admin.c unknown_argument remove: count > 0"] = WHOLE,
   ["host/members/admin.c unknown_argument bound: count > 0"] = WHOLE,
   ["host/members/admin.c unknown_argument remove: mp_skip(&reader, &value)"] = WHOLE,
-  ["host/members/bootstrap.c read_leader remove: raft_address_split(address, name, &port)"] = NO_PORT,
   ["host/members/members.c recovered_from remove: first_configuration.size == 0"] = SPEED,
   ["host/members/members.c recovered_from remove: " ..
     "raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] =
     "a configuration that was not read has no servers",
-  ["host/members/members.c hello_check remove: !raft_address_split(hello->address, name, &port)"] = NO_PORT,
-  ["host/members/policy.c case_of remove: free == NULL"] = "any free place will do",
+  ["host/members/policy.c admission_of remove: free == NULL"] = "any free slot will do",
   ["host/replica/apply.c hold bound: apply->held_at > apply->held_capacity / 2"] = MEMORY,
   ["host/replica/apply.c apply_new remove: type_rows[entry->type] == NULL"] = "every type has a row",
   ["host/replica/apply.c apply_entry remove: deploying(host)"] = "deploy_abandon does nothing without a deploy",
   ["host/replica/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_turn calls it only on a leader",
-  ["host/replica/replica.h propose_due bound: host->waiters.lists[WAITER_COMMAND].count > 0"] = SPEED,
-  ["host/replica/replica.h apply_due bound: host->apply->reported < host->apply->committed"] = SPEED,
-  ["host/replica/replica.h snapshot_due bound: host->waiters.lists[WAITER_SNAPSHOT].count > 0"] = SPEED,
-  ["host/replica/replica.h snapshot_due bound: snapshots->long_deploy > snapshots->index"] = SPEED,
+  ["host/requests/host.c apply_turn bound: host->apply->reported >= host->apply->committed"] = SPEED,
   ["host/replica/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
   ["host/replica/sessions.c sessions_attach_key bound: sessions->key_at > sessions->key_capacity / 2"] = MEMORY,
-  ["host/replica/snapshot.c keep_from remove: mark->index > 0"] = "an unused mark keeps from 1 on, as 0 does",
-  ["host/core/monitor.c compare remove: took_us >= least_us"] = SPEED,
-  ["host/core/monitor.c compare remove: host->role == RAFT_LEADER"] = "only a leader's status has peers",
-  ["host/members/due.c plan bound: roster->learner_count > 0"] = IDLE,
-  ["host/members/due.c plan remove: roster->member_until > 0"] = IDLE,
-  ["host/members/due.c plan bound: roster->member_until > 0"] = IDLE,
-  ["host/members/due.c plan remove: host->configuration_index >= roster->member_until"] = IDLE,
-  ["host/members/due.c plan remove: leads"] = IDLE,
-  ["host/members/due.c plan remove: leader_busy"] = IDLE,
-  ["host/members/due.c plan bound: waiting[WAITER_ADMIN].count > 0"] = IDLE,
-  ["host/members/due.c plan remove: waiting[WAITER_TRANSFER].count > 0"] = CALLED,
-  ["host/members/due.c plan invert: waiting[WAITER_TRANSFER].count > 0"] = CALLED,
-  ["host/members/due.c plan bound: waiting[WAITER_TRANSFER].count > 0"] = IDLE,
+  ["host/replica/snapshot.c keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
+  ["host/core/monitor.c compare_disks remove: took_us >= min_us"] = SPEED,
+  ["host/core/monitor.c compare_disks remove: host->role == RAFT_LEADER"] = "only a leader's status has peers",
   ["host/replica/system.c system_feed remove: code != ERROR_OK"] =
     "after an error the tree is not whole, or state_restore_finish returns the same error",
   ["host/members/admin.c unknown_argument never: !mp_read_map(&reader, &count)"] = "the count stays 0",
-  ["host/members/bootstrap.c bootstrap_answered remove: reply->code == ERROR_NOT_LEADER (2)"] = LOG_ONLY,
-  ["host/members/bootstrap.c bootstrap_answered never: passed_on"] = LOG_ONLY,
   ["host/members/members.c recovered_from never: " ..
     "first_configuration.size == 0 || raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] =
     "a configuration that was not read has no servers",

@@ -147,7 +147,7 @@ describe("an entry that crashes every process", function()
       queries = { done = function(state) return state.done end },
     }]]
 
-  cluster.it("is halted before, and skipped by an order", function()
+  cluster.it("is halted before, and skipped on request", function()
     local c <close> = cluster.new { nodes = 1, app = false, flags = { "--command-steps-max=100000000000" } }
     c.app = c.folder .. "/burn.lua"
     cluster.write_file(c.app, APP)
@@ -174,7 +174,7 @@ describe("an entry that crashes every process", function()
       return status and status:find('"halted_at":4', 1, true), c:log "n1"
     end)
     assert.is_truthy(c:log("n1"):find("entry 4, a command, crashed this node", 1, true))
-    reader.quotes("operating", "was the death", c:log "n1")
+    reader.quotes("operating", "crashed this node", c:log "n1")
     assert.are.equal(503, assert(c:http("n1", "GET", "/readyz")).status)
     assert.are.equal(503, assert(c:http("n1", "POST", "/v1/command/count", "{}")).status)
     local address = "127.0.0.1:" .. c.nodes.n1.port

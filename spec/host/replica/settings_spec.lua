@@ -650,6 +650,6 @@ describe("what a node says of its settings", function()
     assert.same({ default = 0, help = help, index = base.null, min = 0, max = 1, restart =
       "leases of other nodes depend on what this one promises", scope = "node",
       source = "default", started_with = base.null, unit = "0 or 1", value = 0 }, config.settings.leases)
-    assert.matches("^1: the leader's lease", help)
+    assert.matches("^1: reads with lease consistency", help)
   end)
 end)

@@ -142,7 +142,7 @@ void waiter_index_add(struct waiters *waiters, enum waiter_table table, uint64_t
     index->count++;
 }
 
-void waiter_index_remove(struct waiters *waiters, enum waiter_table table, struct waiter *waiter)
+static void waiter_index_remove(struct waiters *waiters, enum waiter_table table, struct waiter *waiter)
 {
     struct waiter_index *index = &waiters->tables[table];
     struct waiter **at = &index->slots[slot_of(index, waiter->links[table].key)];

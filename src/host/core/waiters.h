@@ -1,9 +1,6 @@
-/*
- * Waiting requests, from clients of this node and from nodes that forwarded them. Each is a waiter.
- *
- * A waiter is in exactly one list, which its state names, and in the heap of deadlines. One table finds it by its
- * client's request_id, another by a number (a forward request_id, or the log index of its entry) while it has one.
- */
+/* Waiting requests, from clients of this node and from nodes that forwarded them. A waiter is in exactly one list,
+ * which its state names, and in the heap of deadlines. One table finds it by its client's request id. Another finds it
+ * by its number while it has one: the id under which it was forwarded, or the log index of its entry. */
 #ifndef MOONCLAVE_HOST_CORE_WAITERS_H
 #define MOONCLAVE_HOST_CORE_WAITERS_H
 
@@ -107,7 +104,6 @@ void waiter_drop_body(struct waiter *waiter);
 bool waiter_is_deduplicated(const struct waiter *waiter);
 
 void waiter_index_add(struct waiters *waiters, enum waiter_table table, uint64_t key, struct waiter *waiter);
-void waiter_index_remove(struct waiters *waiters, enum waiter_table table, struct waiter *waiter);
 /* Returns the first waiter with this key in `state` (WAITER_STATES: in any state), or null. */
 struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_table table, uint64_t key,
                                  enum waiter_state state);

@@ -9,7 +9,6 @@
  */
 #include "host/members/members.h"
 
-#include <inttypes.h>
 #include <string.h>
 
 /* The request being carried out. Strings are borrowed from its body. */

@@ -39,11 +39,12 @@ void settings_payload_encode(const struct settings_change *change, struct buffer
 enum error_code settings_payload_decode(struct slice bytes, struct settings_change *change, struct error *error);
 
 struct system {
-    struct state *tree; /* app {bundle, config, hash, index, error?, entry}, settings, changed? (setting -> index of its
-                           last SETTINGS entry), format_level, skipped?, restored?; system_seal adds the rest */
-    bool initialised;   /* an INIT has been applied */
-    uint64_t clock_ms;  /* replicated time: the latest stamp applied */
-    uint64_t chain;     /* hash(chain before, index, result, state hash, sessions' hash) */
+    /* The tree has app {bundle, config, hash, index, error?, entry}, settings, changed? (the index of the last SETTINGS
+     * entry of each setting), format_level, revoked?, skipped? and restored?. system_seal adds the rest. */
+    struct state *tree;
+    bool initialised;                      /* an INIT has been applied */
+    uint64_t clock_ms;                     /* replicated time: the latest stamp applied */
+    uint64_t chain;                        /* hash(chain before, index, result, state hash, sessions' hash) */
     uint64_t fence_offset, session_offset; /* host/replica/offsets.h */
     uint64_t app_hash;
     raft_index app_index;       /* the entry that brought the app: INIT, DEPLOY or the commit of a restore */

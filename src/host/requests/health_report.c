@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <string.h>
 
-const char *health_name(enum health health)
+static const char *health_name(enum health health)
 {
     static const char *const names[] = {
         [HEALTH_OK] = "healthy",

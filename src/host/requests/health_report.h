@@ -56,7 +56,6 @@ struct health_server *health_report_server(struct health_report *report, const c
 void health_report_add(struct health_report *report, const char *code, const char *id, bool disables, bool notes,
                        const char *format, ...) __attribute__((format(printf, 6, 7)));
 void health_report_evaluate(struct health_report *report);
-const char *health_name(enum health health); /* "healthy", "degraded", "unavailable" */
 
 /* These convert to a msgpack map and back. Reading skips the evaluated fields, and returns false for other values. */
 void health_report_write(const struct health_report *report, struct buffer *out);

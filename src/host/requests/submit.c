@@ -9,7 +9,6 @@
 
 #include <assert.h>
 #include <stdio.h>
-#include <string.h>
 
 #define ADMIN_WAITING_EXTRA 64
 
