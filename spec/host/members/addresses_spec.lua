@@ -410,7 +410,7 @@ describe("a member that an operator has given a new address", function()
       assert.equal(times - 1, w.n1:logged "n2 did not move")
     end
     w.n3.host:peer_lost "n2"
-    assert.equal(at(5002), w.n3.host:place "n2")
+    assert.equal(at(5002), w.n3.host:address_of "n2")
   end)
 end)
 
@@ -423,7 +423,7 @@ describe("a new member", function()
       if lost then w.n2.host:peer_lost "n4" end
       w:connect("n4", "n1")
       w:advance(200)
-      assert.equal(at(port), w.n2.host:place "n4")
+      assert.equal(at(port), w.n2.host:address_of "n4")
     end
   end)
 end)
@@ -432,7 +432,7 @@ describe("a hello", function()
   it("from this node's address does not displace this node", function()
     local w <close> = restarted { address = at(6001) }
     n1_hears(w, "n2", { address = at(6001) })
-    assert.same({ at(6001), "" }, { w.n1.host:place "n1", (w.n1.host:place "n9") })
+    assert.same({ at(6001), "" }, { w.n1.host:address_of "n1", (w.n1.host:address_of "n9") })
   end)
 
   it("from a member's configured address is told to the transport if another member was there", function()

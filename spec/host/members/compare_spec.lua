@@ -245,7 +245,7 @@ describe("what a member says of itself", function()
     for _, id in ipairs { "n2", "n3" } do say(node, id, { diverged = 1 }) end
     assert.same({ diverged = true, lua_release = "5.4.4" }, node.host:peer_info "n3")
     assert.is_false(node.host:peer_info "n1".diverged)
-    assert.same({ { diverged = false }, { diverged = false } }, { node.host:peer_info "n2", node.host:said "n9" })
+    assert.same({ { diverged = false }, { diverged = false } }, { node.host:peer_info "n2", node.host:peer_info "n9" })
     w:advance(500)
     assert.is_false(node.host:peer_info "n3".diverged)
   end)
