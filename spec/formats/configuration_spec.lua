@@ -278,8 +278,8 @@ end)
 describe("a configuration", function()
   it("holds an id of the greatest length, and none longer", function()
     local longest = ("i"):rep(ID_MAX)
-    local encoded = formats.configuration_encode(of_servers(server(longest)))
-    assert.equal(longest, formats.configuration_decode(encoded).servers[1].id)
+    local blob = formats.configuration_encode(of_servers(server(longest)))
+    assert.equal(longest, formats.configuration_decode(blob).servers[1].id)
     assert.truthy(formats.configuration_make { { id = longest, address = "h:1" } })
     assert.is_nil((formats.configuration_make { { id = longest .. "i", address = "h:1" } }))
   end)
@@ -301,8 +301,8 @@ describe("a configuration", function()
     assert.same({ nil, "corrupt" }, { decoded, code })
     assert.truthy(text:find("outgoing ids are not in order", 1, true))
     local labelled = server("n1", VOTER, { labels = { { "ra", "1" }, { "rb", "2" } } })
-    local encoded = formats.configuration_encode(of_servers(labelled))
-    local twice, count = encoded:gsub("\xA2rb", "\xA2ra")
+    local blob = formats.configuration_encode(of_servers(labelled))
+    local twice, count = blob:gsub("\xA2rb", "\xA2ra")
     assert.equal(1, count)
     decoded, code = formats.configuration_decode(twice)
     assert.same({ nil, "corrupt" }, { decoded, code })
@@ -311,8 +311,8 @@ end)
 
 describe("a configuration's parts", function()
   local plain = formats.configuration_encode(of_servers(server "n1"))
-  local function decode_error(encoded)
-    local decoded, code, text = formats.configuration_decode(encoded)
+  local function decode_error(blob)
+    local decoded, code, text = formats.configuration_decode(blob)
     assert.is_nil(decoded)
     return code .. ": " .. text
   end
@@ -339,7 +339,8 @@ describe("a configuration's parts", function()
     end
     for key, what in pairs { addresses = "addresses is not a list", labels = "labels is not a map" } do
       local value = key == "labels" and base.pack { a = "b" } or base.pack { { "node", "h", 1 } }
-      assert.matches(what, decode_error(of_fields { { "id", base.pack "n1" }, { key, value }, { key, value } }), 1, true)
+      assert.matches(what,
+        decode_error(of_fields { { "id", base.pack "n1" }, { key, value }, { key, value } }), 1, true)
     end
   end)
 
