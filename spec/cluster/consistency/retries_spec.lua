@@ -154,11 +154,11 @@ describe("with tokens and three nodes", function()
 
     cluster.it("refuses another request under the same key, even if it makes the same command", function()
       assert.matches("token", ask("ann", "POST /login", "cid", key "other"))
-      assert.equal("409 reused", ask("ann", "POST /login", "dan", key "other"))
+      assert.equal("409 idempotency_conflict", ask("ann", "POST /login", "dan", key "other"))
       local first = ask("ann", "POST /both", "a", key "same command")
       assert.equal(first, ask("ann", "POST /both", "a", key "same command"))
-      assert.equal("409 reused", ask("ann", "POST /both", "b", key "same command"))
-      assert.equal("409 reused", ask("ann", "POST /both?b", "a", key "same command"))
+      assert.equal("409 idempotency_conflict", ask("ann", "POST /both", "b", key "same command"))
+      assert.equal("409 idempotency_conflict", ask("ann", "POST /both?b", "a", key "same command"))
     end)
 
     cluster.it("does not give one user's token to a user who differs only in a header", function()
@@ -166,7 +166,7 @@ describe("with tokens and three nodes", function()
         return ask("gateway", "POST /login", "", { ["idempotency-key"] = "1", ["x-user"] = user })
       end
       local first = login "eve"
-      assert.same({ "409 reused", first }, { login "fay", login "eve" })
+      assert.same({ "409 idempotency_conflict", first }, { login "fay", login "eve" })
     end)
 
     cluster.it("goes on at the command that was refused with 429", function()
@@ -193,7 +193,7 @@ describe("with tokens and three nodes", function()
 
     cluster.it("is refused if a query has led it to another command", function()
       assert.equal("1", ask("ann", "POST /next", "", key "next"))
-      assert.equal("409 reused", ask("ann", "POST /next", "", key "next"))
+      assert.equal("409 idempotency_conflict", ask("ann", "POST /next", "", key "next"))
       assert.same({ "1", "0" }, { count "a", count "b" })
     end)
   end)
