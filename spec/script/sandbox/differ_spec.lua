@@ -30,7 +30,8 @@ describe("random programs", function()
       end
       return found]], { arguments = names })
     assert.is_true(#found > 70)
-    local generate, texts = dofile "scripts/verify/lua-diff/generate.lua", { "setmetatable(" } -- object() in side.lua calls it
+    -- No program needs to name setmetatable: object() in side.lua calls it.
+    local generate, texts = dofile "scripts/verify/lua-diff/generate.lua", { "setmetatable(" }
     for seed = 1, 5000 do texts[#texts + 1] = generate(seed) end
     local all = table.concat(texts)
     for _, name in ipairs(found) do assert(all:find("%f[%w]" .. name .. "[(,]"), "no program uses " .. name) end
