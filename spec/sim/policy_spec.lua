@@ -22,7 +22,7 @@ describe("a simulated cluster", function()
 
   it("with one that wants anything of anybody does what is safe of it", function()
     local met = sound "dice"
-    for _, name in ipairs { "promotions", "losses", "handovers", "refused", "failed" } do
+    for _, name in ipairs { "promotions", "losses", "transfers", "refused", "failed" } do
       assert.is_true(met(name) > 0, name .. " was never met")
     end
     assert.is_true(met "refused" > met "done")
