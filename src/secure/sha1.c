@@ -12,5 +12,6 @@ void sha1_text(struct slice bytes, char text[SHA1_TEXT_SIZE + 1])
         fputs("moonclave: OpenSSL cannot compute SHA-1: check the providers in its configuration\n", stderr);
         abort();
     }
-    for (size_t i = 0; i < sizeof digest; i++) snprintf(text + 2 * i, 3, "%02x", digest[i]);
+    for (size_t i = 0; i < SHA1_TEXT_SIZE; i++) text[i] = "0123456789abcdef"[digest[i / 2] >> (i % 2 ? 0 : 4) & 15];
+    text[SHA1_TEXT_SIZE] = 0;
 }
