@@ -1,5 +1,5 @@
--- The layers, held: who may include whom, one door per library, a core that links with nothing, and the house rules for
--- files. The tables here are src/README.md's.
+-- Checks the layers that src/README.md describes: which folder may include which folder or library, that the Raft core
+-- links with nothing, and the rules for the text of files.
 local read = require "support.shell".read
 
 local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
@@ -32,14 +32,14 @@ local MAY_INCLUDE = {
   cli = { "node", "worker/pool.h", "bindings", "sim", table.unpack(BELOW) },
   ["main.c"] = { "cli", "base" },
   native = { "bindings", "sim",
-    "node/memory_limit.h", "node/disk/log_thread.h", "node/disk/snapshot_thread.h", table.unpack(BELOW) }, -- spec/native
+    "node/memory_limit.h", "node/disk/log_thread.h", "node/disk/snapshot_thread.h", table.unpack(BELOW) },
 }
 
--- The rooms of host, in their order: each includes its own headers and those of the rooms before it.
-local ROOMS = { core = 1, replica = 2, members = 3, requests = 4 }
+-- The subfolders of host, from the lowest: each includes its own headers and those of the lower ones.
+local HOST_RANKS = { core = 1, replica = 2, members = 3, requests = 4 }
 
--- Who may open which library: files by their names' beginnings.
-local DOORS = {
+-- Which files may include a library's header, by the beginnings of their paths.
+local LIBRARIES = {
   ["sqlite3.h"] = { "store/", "sim/disk/vfs" },
   ["lua.h"] = { "script/", "bindings/", "native/" },
   ["lauxlib.h"] = { "script/", "bindings/", "native/" },
@@ -53,9 +53,8 @@ local DOORS = {
   ["curl/curl.h"] = { "worker/http_client.c" },
   ["zlib.h"] = { "protocol/http/parser.c" },
   ["http_parser.h"] = { "protocol/http/parser.c", "protocol/http/response.c" },
-  ["llhttp.h"] = { "protocol/http/parser.c" },
 }
-local DOOR_FOLDERS = {
+local LIBRARY_FOLDERS = {
   ["openssl/"] = { "secure/" }, ["msgpack/"] = { "base/msgpack/write.c" },
 }
 
@@ -65,13 +64,13 @@ for name in ("assert ctype errno float inttypes limits math stdalign stdarg stdb
   "string strings"):gmatch "%S+" do
   PLAIN[name .. ".h"] = true
 end
--- Those who do all their I/O through others: they include nothing else of the system.
+-- These folders do no I/O themselves, and include no other header of the system.
 local PURE = { raft = true, state = true, protocol = true, host = true }
--- And the rest of the system, for everyone else.
+-- The other folders may also include these headers.
 local SYSTEM = {}
 for name in ("arpa/inet dirent dlfcn fcntl fnmatch getopt glob grp libgen link locale malloc netdb netinet/in " ..
-  "poll pthread pwd setjmp signal spawn stdatomic sys/epoll sys/file sys/ioctl sys/mman sys/prctl sys/queue sys/random " ..
-  "netinet/tcp sched sys/platform/x86 " ..
+  "poll pthread pwd setjmp signal spawn stdatomic sys/epoll sys/file sys/ioctl sys/mman sys/prctl sys/queue " ..
+  "sys/random netinet/tcp sched sys/platform/x86 " ..
   "sys/resource sys/socket sys/stat sys/statvfs sys/time sys/types sys/uio sys/un sys/utsname sys/wait termios " ..
   "threads time unistd wchar"):gmatch "%S+" do
   SYSTEM[name .. ".h"] = true
@@ -113,23 +112,23 @@ local function objection(file, bracket, header)
   if bracket == '"' then
     if not own then return "does not name its folder" end
     if not MAY_INCLUDE[folder] then return "is in a folder that the table does not have" end
-    local room, other = file:match "^host/(%a+)/", header:match "^host/(%a+)/"
-    if other and folder == "host" and ROOMS[other] > (ROOMS[room] or 0) then
-      return (room or "host.h") .. " may not include " .. other
+    local part, other = file:match "^host/(%a+)/", header:match "^host/(%a+)/"
+    if other and folder == "host" and HOST_RANKS[other] > (HOST_RANKS[part] or 0) then
+      return (part or "host.h") .. " may not include " .. other
     end
     if own == folder or contains(MAY_INCLUDE[folder], own) or contains(MAY_INCLUDE[folder], header) then return nil end
     return folder .. " may not include " .. own
   end
-  local door = DOORS[header]
-  for beginning, files in pairs(DOOR_FOLDERS) do
-    if header:sub(1, #beginning) == beginning then door = files end
+  local allowed = LIBRARIES[header]
+  for beginning, files in pairs(LIBRARY_FOLDERS) do
+    if header:sub(1, #beginning) == beginning then allowed = files end
   end
-  if door then
-    return not begins_with_any(file, door) and "has another door: " .. table.concat(door, ", ") or nil
+  if allowed then
+    return not begins_with_any(file, allowed) and "may only be included by: " .. table.concat(allowed, ", ") or nil
   end
   if PLAIN[header] or (SYSTEM[header] and not PURE[folder]) then return nil end
   if SYSTEM[header] then return folder .. " does no I/O" end
-  return "is a library without a door in the table"
+  return "is a library that the table does not have"
 end
 
 local function below_root(path) return (path:gsub("^%a+/", "")) end
@@ -146,7 +145,7 @@ local function include_objections(path, text)
   return list
 end
 
--- A list of what a file's text does against the house rules.
+-- A list of what a file's text does against the rules for text.
 local function text_objections(path, text)
   local list, number = {}, 0
   local function object(what) list[#list + 1] = string.format("%s:%d: %s", path, number, what) end
@@ -155,7 +154,7 @@ local function text_objections(path, text)
     number = number + 1
     if line:find "\t" then object "a tab" end
     if line:find "\r" then object "a carriage return" end
-    if line:find "[ \t]$" then object "blanks at the end" end
+    if line:find "[ \t]$" then object "spaces at the end" end
     local columns = utf8.len(line)
     local is_row = line:find "^%s+X%(" -- a row of a table stays on its line
     if not columns or (columns > COLUMNS_MAX and not is_row) then object("more than " .. COLUMNS_MAX .. " columns") end
@@ -201,7 +200,7 @@ local function report(list) return "\n  " .. table.concat(list, "\n  ") end
 local SOURCES = lines_of "find src spec/native -name '*.[ch]' | sort"
 
 describe("the layers", function()
-  it("include only what their line in the table names, and libraries only through their doors", function()
+  it("include only what their line in the table names, also of libraries", function()
     assert.is_true(#SOURCES > 30, "no sources found: run from the top of the tree")
     local list = {}
     for _, path in ipairs(SOURCES) do
@@ -210,16 +209,15 @@ describe("the layers", function()
     assert(#list == 0, report(list))
   end)
 
-  it("have each a door sign", function()
+  it("each have a README", function()
     local folders = {}
-    for _, path in ipairs(SOURCES) do folders[path:match "^(%a+/[^/]+)/" or "src"] = true end
+    for _, path in ipairs(SOURCES) do folders[path:match "^(.*)/"] = true end
     folders["src"] = nil
     local list = {}
     for folder in pairs(folders) do
-      assert.is_not_nil(MAY_INCLUDE[below_root(folder)], folder .. " is not in the table")
-      local sign = io.open(folder .. "/README.md")
-      local text = sign and sign:read "a" or ""
-      if sign then sign:close() end
+      local readme = io.open(folder .. "/README.md")
+      local text = readme and readme:read "a" or ""
+      if readme then readme:close() end
       if #text < 200 then list[#list + 1] = folder .. "/README.md is missing or says nothing" end
     end
     assert(#list == 0, report(list))
@@ -286,8 +284,8 @@ describe("the core's objects", function()
   end)
 end)
 
-describe("the house rules", function()
-  it("hold in every file: no tabs, no blanks at ends, no unfinished words", function()
+describe("the rules for text", function()
+  it("hold in every file: no tabs, no spaces at ends, no unfinished words", function()
     local list = {}
     local found = lines_of [[find src lua examples spec -type f \( -name '*.[ch]' -o -name '*.lua' \) | sort]]
     for _, path in ipairs(lines_of "find scripts .ci -type f | sort") do found[#found + 1] = path end
@@ -338,7 +336,7 @@ describe("the checker itself", function()
     end
   end)
 
-  it("objects to libraries through the wrong door, and to libraries without one", function()
+  it("objects to libraries in the wrong file, and to unknown libraries", function()
     for _, row in ipairs {
       { "host/requests/host.c", "#include <sqlite3.h>" }, { "node/node.c", "#include <lua.h>" },
       { "store/store.c", "#include <uv.h>" }, { "base/types/request.c", "#include <msgpack.h>" },
@@ -346,9 +344,9 @@ describe("the checker itself", function()
       { "protocol/http/parser.c", "#include <jansson.h>" }, { "protocol/http/json.c", "#include <http_parser.h>" },
       { "node/node.c", "#include <openssl/ssl.h>" }, { "sim/world/world.c", "#include <sqlite3.h>" },
     } do
-      assert.matches("has another door", objects_to(row[1], row[2]) or "nothing", 1, true)
+      assert.matches("may only be included by", objects_to(row[1], row[2]) or "nothing", 1, true)
     end
-    assert.matches("without a door", objects_to("base/msgpack/write.c", "#include <yaml.h>"), 1, true)
+    assert.matches("the table does not have", objects_to("base/msgpack/write.c", "#include <yaml.h>"), 1, true)
     assert.matches("raft does no I/O", objects_to("raft/raft.c", "#include <unistd.h>"), 1, true)
     assert.matches("host does no I/O", objects_to("host/requests/host.c", "#include <time.h>"), 1, true)
   end)
@@ -372,9 +370,9 @@ describe("the checker itself", function()
       { raft_new = true }))
   end)
 
-  it("objects to untidy text, and says where", function()
+  it("objects to badly formatted text, and says where", function()
     for _, row in ipairs {
-      { "a\n\tb\n", "x:2: a tab" }, { "a \n", "x:1: blanks at the end" }, { "a\r\n", "x:1: a carriage return" },
+      { "a\n\tb\n", "x:2: a tab" }, { "a \n", "x:1: spaces at the end" }, { "a\r\n", "x:1: a carriage return" },
       { "// " .. UNFINISHED[1] .. " later\n", "x:1: unfinished: TO" },
       { "/* " .. UNFINISHED[2] .. ": */\n", "x:1: unfinished: FIX" },
       { "a", "no newline at the end" }, { ("x"):rep(121) .. "\n", "x:1: more than 120 columns" },

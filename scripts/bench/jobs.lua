@@ -1,4 +1,4 @@
--- `make bench WHAT=jobs`: BullMQ's jobs while leaders are killed, on examples/redis and on Redis with Sentinel (README.md).
+-- `make bench WHAT=jobs`: BullMQ while leaders are killed, on examples/redis and on Redis with Sentinel (README.md).
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.kit"
 local shell = require "support.shell"
