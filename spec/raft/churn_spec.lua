@@ -3,8 +3,8 @@
 -- happens: one leader in a term, a leader holds all that was committed, what is committed never changes, at most one
 -- configuration is not committed, a read sees every write acknowledged before it, by lease or by round, at the leader
 -- or through a follower. In the end any node that is a member agrees.
-local Cluster = require "support.raft_cluster"
-local random = require "support.raft_random"
+local Cluster = require "raft.support.cluster"
+local random = require "raft.support.random"
 local T = Cluster.T
 local chance = random.chance
 

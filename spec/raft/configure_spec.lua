@@ -1,8 +1,8 @@
 -- Changing the membership: section 4 of Ongaro's thesis, promise by promise. The bugs have bugs/membership.lua.
-local Cluster = require "support.raft_cluster"
+local Cluster = require "raft.support.cluster"
 local formats = require "native.formats"
-local scene = require "support.raft_snapshot_scene"
-local scenes = require "support.raft_scenes"
+local scene = require "raft.support.snapshot_scene"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local FIVE = { "a", "b", "c", "d", "e" }
 local played = scenes.played

@@ -1,7 +1,7 @@
 -- The gate to the disk: numbered writes, what they vouch for, and a disk that is full.
-local Cluster = require "support.raft_cluster"
-local scenes = require "support.raft_scenes"
-local scene = require "support.raft_snapshot_scene"
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
+local scene = require "raft.support.snapshot_scene"
 local core = require "native.core"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local RETRY = 500000

@@ -1,6 +1,6 @@
 -- Servers whose disks have dropped the end of the log after a power loss (raft_durable.dropped).
-local Cluster = require "support.raft_cluster"
-local scenes = require "support.raft_scenes"
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local T = Cluster.T
 local UNKNOWN = -1 -- RAFT_INDEX_UNKNOWN
 

@@ -1,6 +1,6 @@
 -- Elections before the timeout: after a leader's process has ended, and after a start. Leases: bugs/reads.lua.
-local Cluster = require "support.raft_cluster"
-local scenes = require "support.raft_scenes"
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local STEP = HEARTBEAT // 5
 

@@ -1,7 +1,7 @@
 -- Elections: who may campaign, who is heard, whose vote counts, and what must be durable before a word leaves.
-local Cluster = require "support.raft_cluster"
+local Cluster = require "raft.support.cluster"
 local merged = require "support.merged"
-local scenes = require "support.raft_scenes"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played = scenes.played
 

@@ -1,6 +1,6 @@
 -- The figures of the paper (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm"), as scenarios.
-local Cluster = require "support.raft_cluster"
-local scenes = require "support.raft_scenes"
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local played = scenes.played
 
 describe("Figure 2, AppendEntries", function()

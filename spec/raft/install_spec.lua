@@ -1,6 +1,6 @@
 -- A follower that receives a snapshot: what it answers, what counts as another snapshot, and what comes too late.
-local Cluster = require "support.raft_cluster"
-local follower = require("support.raft_snapshot_scene").follower
+local Cluster = require "raft.support.cluster"
+local follower = require("raft.support.snapshot_scene").follower
 local WANTED, INSTALLED, REFUSED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED
 
 local MEMBERS = { "a", "b", "c" }

@@ -1,6 +1,6 @@
 -- Reads by lease (Ongaro §6.4.1), and reads at servers that do not lead (§6.4). The bugs have bugs/reads.lua.
-local Cluster = require "support.raft_cluster"
-local scenes = require "support.raft_scenes"
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local MEMBERS = { "a", "b", "c" }
 local ROUNDS_KEPT = 32

@@ -1,6 +1,6 @@
 -- Membership as the log has it: effective when appended, undone when truncated, found again after a restart.
-local Cluster = require "support.raft_cluster"
-local scenes = require "support.raft_scenes"
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local HEARTBEAT = Cluster.HEARTBEAT
 
 local function log_with(terms, index, members)

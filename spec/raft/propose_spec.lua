@@ -1,6 +1,6 @@
 -- Proposals: what is assigned, what is refused, and a cluster of one.
-local Cluster = require "support.raft_cluster"
-local scenes = require "support.raft_scenes"
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 
 local function leader(settings)
   local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, settings = settings }

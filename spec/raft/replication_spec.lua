@@ -1,6 +1,6 @@
 -- Replication: what a leader sends and believes, what a follower takes and acknowledges.
-local Cluster = require "support.raft_cluster"
-local scenes = require "support.raft_scenes"
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played, indexes = scenes.played, scenes.indexes
 

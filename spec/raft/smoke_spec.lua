@@ -1,8 +1,8 @@
 -- Servers under a network that loses, doubles and shuffles, with disks that are slow or full, and crashes: every step
--- is checked (support/raft_cluster.lua), and in the end all agree. The simulator does this at length (spec/sim); here
+-- is checked (support/cluster.lua), and in the end all agree. The simulator does this at length (spec/sim); here
 -- the core stands alone.
-local Cluster = require "support.raft_cluster"
-local random = require "support.raft_random"
+local Cluster = require "raft.support.cluster"
+local random = require "raft.support.random"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local chance = random.chance
 

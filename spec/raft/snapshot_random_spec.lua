@@ -1,8 +1,8 @@
 -- Servers that take a snapshot at every third entry and send it byte by byte, under a network that loses, doubles and
 -- shuffles, with disks that are slow, fail and forget, and crashes between any two effects: what a snapshot carries is
--- what was committed, nothing acknowledged is lost, and in the end all agree (raft_cluster.lua checks each step).
-local Cluster = require "support.raft_cluster"
-local random = require "support.raft_random"
+-- what was committed, nothing acknowledged is lost, and in the end all agree (cluster.lua checks each step).
+local Cluster = require "raft.support.cluster"
+local random = require "raft.support.random"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local chance = random.chance
 

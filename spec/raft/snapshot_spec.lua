@@ -1,9 +1,9 @@
 -- Snapshots: what may be compacted, how a snapshot travels, and what is left of a log that it replaces. The numbered
 -- bugs are in bugs/snapshots.lua.
-local Cluster = require "support.raft_cluster"
+local Cluster = require "raft.support.cluster"
 local merged = require "support.merged"
-local scene = require "support.raft_snapshot_scene"
-local scenes = require "support.raft_scenes"
+local scene = require "raft.support.snapshot_scene"
+local scenes = require "raft.support.scenes"
 local core = require "native.core"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local WANTED, INSTALLED, REFUSED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED

@@ -1,6 +1,6 @@
 -- Handing leadership over (Ongaro §3.10), and preference. The bugs have bugs/transfer.lua.
-local Cluster = require "support.raft_cluster"
-local scenes = require "support.raft_scenes"
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played = scenes.played
 

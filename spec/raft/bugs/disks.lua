@@ -1,8 +1,8 @@
 -- Bugs of disks that fail, lag or forget (see all.lua).
 local assert = require "luassert"
-local Cluster = require "support.raft_cluster"
+local Cluster = require "raft.support.cluster"
 local merged = require "support.merged"
-local scenes = require "support.raft_scenes"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played, leader = scenes.played, scenes.leader
 

@@ -1,7 +1,7 @@
 -- Bugs of membership: what a leader may propose, who counts, who may be heard (see all.lua).
 local assert = require "luassert"
-local Cluster = require "support.raft_cluster"
-local scenes = require "support.raft_scenes"
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played = scenes.played
 

@@ -1,8 +1,8 @@
 -- Bugs of replication and commit (see all.lua). 24 and 25 speak of compacted logs: here the commit index stands where
 -- the snapshot would; snapshots.lua has one.
 local assert = require "luassert"
-local Cluster = require "support.raft_cluster"
-local scenes = require "support.raft_scenes"
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local HEARTBEAT = Cluster.HEARTBEAT
 local played, leader = scenes.played, scenes.leader
 

@@ -1,7 +1,7 @@
 -- Bugs of snapshots, and of installing them (see all.lua).
 local assert = require "luassert"
-local Cluster = require "support.raft_cluster"
-local scene = require "support.raft_snapshot_scene"
+local Cluster = require "raft.support.cluster"
+local scene = require "raft.support.snapshot_scene"
 local INSTALLED = Cluster.INSTALLED
 local MEMBERS, log, configuration, snapshot = scene.MEMBERS, scene.log, scene.configuration, scene.snapshot
 local follower, applied, leader, ask, want = scene.follower, scene.applied, scene.leader, scene.ask, scene.want

@@ -1,7 +1,7 @@
 -- Bugs of leadership transfer, and of leases in it (see all.lua).
 local assert = require "luassert"
-local Cluster = require "support.raft_cluster"
-local scenes = require "support.raft_scenes"
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local leader = scenes.leader
 

@@ -1,4 +1,4 @@
--- Snapshots for the cores of raft_cluster.lua. A machine's state is its index and the chain there, drawn out to some
+-- Snapshots for the cores of cluster.lua. A machine's state is its index and the chain there, drawn out to some
 -- bytes, so that every server's snapshot of an index has the same, and a wrong one is seen when it is installed.
 --
 --   server:take_snapshot()      at what is applied; complete, synced, and told to the core

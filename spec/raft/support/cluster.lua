@@ -8,7 +8,7 @@
 -- Times are the virtual clock's, in microseconds; the election timeout is Cluster.T, a heartbeat Cluster.HEARTBEAT.
 -- After every step it is checked that what left was true: votes, requests and acknowledgements are implied by what the
 -- disk holds, one leader per term ever, one vote per server and term, and what is committed never changes.
--- Snapshots, taken, on their way and installed, are in raft_snapshots.lua; entries that a disk has no more stay in its
+-- Snapshots, taken, on their way and installed, are in snapshots.lua; entries that a disk has no more stay in its
 -- list as { gone = true }.
 local core = require "native.core"
 local formats = require "native.formats"
@@ -540,6 +540,6 @@ function Cluster:committed(server, entry)
   self.committed_entries[entry.index] = entry.chain
 end
 
-require "support.raft_snapshots"(Cluster, Server)
+require "raft.support.snapshots"(Cluster, Server)
 
 return Cluster

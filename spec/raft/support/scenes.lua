@@ -1,5 +1,5 @@
 -- Where many stories of the core begin.
-local Cluster = require "support.raft_cluster"
+local Cluster = require "raft.support.cluster"
 
 local M = {}
 

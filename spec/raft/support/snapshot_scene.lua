@@ -1,7 +1,7 @@
 -- Scenes with snapshots, for raft/snapshot_spec.lua and the bugs of snapshots: a server that leads, or follows, among
 -- played peers.
 local assert = require "luassert"
-local Cluster = require "support.raft_cluster"
+local Cluster = require "raft.support.cluster"
 local WANTED = Cluster.WANTED
 
 local MEMBERS = { "a", "b", "c" }
