@@ -16,10 +16,10 @@ describe("the payload of a SETTINGS entry", function()
   end)
 
   it("of every one of the cluster's comes back, at both of its limits", function()
-    for _, limit in ipairs { "least", "most" } do
+    for _, limit in ipairs { "min", "max" } do
       local values = {}
       for _, row in ipairs(base.settings_table()) do
-        if row.scope == "replicated" then values[row.name] = row[limit] end
+        if row.scope == "replicated" then values[row.name] = assert(row[limit]) end
       end
       local bytes = formats.settings_encode(values)
       assert.same(values, formats.settings_decode(bytes))
