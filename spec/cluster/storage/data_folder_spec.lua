@@ -125,7 +125,7 @@ describe("a data folder", function()
     c:start("n2", "n3")
     put(c, "n2", 6, 30)
     cluster.eventually("n1 has all of it", function()
-      return tonumber(c:status("n1"):match '"applied_index":(%d+)') >= 32
+      return assert(c:http("n1", "GET", "/kv/k30?consistency=stale")).body == "v30"
     end)
     c:kill("n1", "n2", "n3")
     for _, name in ipairs { "n2", "n3" } do copy(c.nodes[name].data .. ".old", c.nodes[name].data) end
