@@ -188,7 +188,7 @@ describe("an operator", function()
     end
     refused("remove", { id = "n9" }, "not_found", "n9")
     refused("remove", {}, "bad_request", "`id`")
-    refused("remove", { id = "n2", expected = 12345 }, "conflict", "look again")
+    refused("remove", { id = "n2", expected = 12345 }, "conflict", "read it again")
     refused("add", { id = "n2", address = "127.0.0.1:5002" }, "conflict", "already")
     refused("add", { id = "n9", address = "nowhere" }, "bad_request", "address")
     refused("set", { voters = { "n1", "n9" } }, "not_found", "n9")
