@@ -516,7 +516,7 @@ error "not reached"
       assert.is_truthy(text:find('"arguments":{"command":{"append":["key","value"],"cas":["key","expected","value"],' ..
         '"delete":["key"],"put":["key","value"]},"query":{"get":["key"],"list":["after","limit","prefix"]}}', 1, true),
         text)
-      assert.is_truthy(text:find('"cas":"Writes only if the current value is `expected`; nil:', 1, true), text)
+      assert.is_truthy(text:find('"cas":"Writes only if the current value is `expected`. Without', 1, true), text)
       assert.is_truthy(text:find('"commands":["append","cas","delete","put"],"queries":["get","list"]', 1, true), text)
     end)
 

@@ -27,7 +27,7 @@ end
 routes["POST /items/:name/add"] = change "add"
 routes["POST /items/:name/take"] = change "take"
 
--- Linearizable, unless the client asks for ?consistency=stale.
+-- The read is linearizable, unless the client asks for ?consistency=stale.
 routes["GET /items/:name"] = function(request)
   return answer(cluster.query("get", { name = request.params.name }, { consistency = request.query.consistency }))
 end
