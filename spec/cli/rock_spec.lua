@@ -8,9 +8,9 @@ local path = "moonclave-scm-1.rockspec"
 local rockspec = {}
 assert(loadfile(path, "t", rockspec))()
 
--- The libraries' headers and folders of headers: the keys of the tables of doors in the layers' spec.
-local function doors()
-  local text = shell.read("spec/layers_spec.lua"):match "local DOORS = (%b{}.-local DOOR_FOLDERS = %b{})"
+-- Returns the libraries' headers and folders of headers, from the tables in spec/layers_spec.lua.
+local function library_headers()
+  local text = shell.read("spec/layers_spec.lua"):match "local LIBRARIES = (%b{}.-local LIBRARY_FOLDERS = %b{})"
   local list = {}
   for name in text:gmatch '%["([^"]+)"%] = {' do
     if not name:match "^lua" and not name:match "^lauxlib" then list[#list + 1] = name end
@@ -19,13 +19,13 @@ local function doors()
   return list
 end
 
--- Libraries' headers that the source includes -> a file that does.
+-- Maps each library's header that the source includes to a file that includes it.
 local function libraries_included()
   local list = {}
   for _, file in ipairs(shell.lines(shell.must "find src -name '*.[ch]' | sort")) do
     for header in shell.read(file):gmatch "\n%s*#%s*include%s*<([^>]+)>" do
-      for _, door in ipairs(doors()) do
-        if header:sub(1, #door) == door then list[header] = file end
+      for _, prefix in ipairs(library_headers()) do
+        if header:sub(1, #prefix) == prefix then list[header] = file end
       end
     end
   end
