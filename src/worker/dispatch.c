@@ -179,10 +179,8 @@ bool dispatch_response(struct worker *worker, uint64_t exchange, struct slice bo
 
 static void answered(const struct pending *pending, const struct reply *reply)
 {
-    struct reply head = *reply;
-    head.body = NOTHING;
-    worker_send(pending->owner, (struct link_head){LINK_REPLY, 0, 0, pending->id}, slice_of(&head, sizeof head),
-                reply->body);
+    const struct slice code = slice_of(&reply->code, sizeof reply->code);
+    worker_send(pending->owner, (struct link_head){LINK_REPLY, 0, 0, pending->id}, code, reply->body);
 }
 
 /* `job` is the one whose handler makes the request, or null. */

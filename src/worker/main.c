@@ -6,6 +6,7 @@
  * that its handlers share may be half changed, and no other handler may go on.
  */
 #include "base/memory.h"
+#include "base/msgpack/mp.h"
 #include "protocol/http/json.h"
 #include "net/net.h"
 #include "worker/http_client.h"
@@ -80,16 +81,23 @@ static void send_message(enum link_type type, uint64_t number, struct slice firs
 
 /* ---- the API VM's ports ---- */
 
+static void send_request(enum link_type type, uint64_t request_id, const struct request *request)
+{
+    buffer_clear(&self.scratch);
+    link_write_submit(&self.scratch, request);
+    send_message(type, request_id, buffer_slice(&self.scratch), request->body);
+}
+
 static void submit(void *context, uint64_t request_id, const struct request *request)
 {
     (void)context;
-    send_message(LINK_SUBMIT, request_id, slice_of(request, sizeof *request), request->body);
+    send_request(LINK_SUBMIT, request_id, request);
 }
 
 static void relay(void *context, const struct request *request)
 {
     (void)context;
-    send_message(LINK_RELAY, 0, slice_of(request, sizeof *request), request->body);
+    send_request(LINK_RELAY, 0, request);
 }
 
 static void respond(void *context, uint64_t exchange, const struct http_response *response)
@@ -267,12 +275,14 @@ static void load(struct slice body)
         .log = log_line,
         .memory_max = setup.memory_max / 2, /* Lua runs out first, and can say where */
     };
-    struct slice bundle = slice_of(body.data, setup.bundle_size);
-    struct slice names = slice_of(bundle.data + bundle.size, setup.names_size);
-    struct slice config = slice_of(names.data + names.size, body.size - bundle.size - names.size);
+    struct mp_reader reader = mp_reader_of(body);
+    struct slice bundle, names, config;
+    if (!mp_read_string(&reader, &bundle) || !mp_read_string(&reader, &names) || !mp_read_string(&reader, &config))
+        die(0);
     self.api = api_new(&ports);
     enum error_code code = confine(&setup, &error);
     if (code == ERROR_OK) code = api_load(self.api, bundle, config, names, &error);
+    buffer_clear(&self.scratch);
     if (code == ERROR_OK) api_outline(self.api, &self.scratch);
     send_message(LINK_LOADED, code, code == ERROR_OK ? buffer_slice(&self.scratch) : slice_text(error.text), NOTHING);
 }
@@ -311,7 +321,7 @@ static void handle(const struct link_head *head, struct slice body)
         if (head->number == 0) send_message(LINK_LEAD, 0, NOTHING, NOTHING);
         break;
     case LINK_REPLY:
-        link_take(&body, &reply, sizeof reply);
+        link_take(&body, &reply.code, sizeof reply.code);
         reply.body = body;
         api_reply(self.api, head->number, &reply);
         break;

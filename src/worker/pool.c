@@ -337,8 +337,6 @@ void workers_load(struct workers *pool, struct slice names)
     const struct link_setup setup = {
         .memory_max = pool->settings->api_memory_max,
         .files_max = pool->settings->api_files_max,
-        .bundle_size = bundle.size,
-        .names_size = names.size,
         .user = pool->options.user,
         .group = pool->options.group,
     };
@@ -354,9 +352,9 @@ void workers_load(struct workers *pool, struct slice names)
         server_api_failed(pool->server);
     } else {
         buffer_append(&pool->newest, &setup, sizeof setup);
-        buffer_append_slice(&pool->newest, bundle);
-        buffer_append_slice(&pool->newest, names);
-        buffer_append_slice(&pool->newest, buffer_slice(&pool->app->config));
+        mp_write_string(&pool->newest, bundle);
+        mp_write_string(&pool->newest, names);
+        mp_write_string(&pool->newest, buffer_slice(&pool->app->config));
         pool->untried = true;
         pool->faults_in_a_row = 0;
         uv_timer_stop(&pool->pause);

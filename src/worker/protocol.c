@@ -1,6 +1,7 @@
 /* See protocol.h. */
 #include "worker/protocol.h"
 
+#include "base/fields.h"
 #include "base/msgpack/mp.h"
 
 #include <assert.h>
@@ -13,19 +14,11 @@ void link_write(struct buffer *out, struct link_head head, struct slice first, s
     buffer_append_slice(out, second);
 }
 
-static bool cut(struct slice *bytes, uint64_t size, struct slice *part)
-{
-    if (size > bytes->size) return false;
-    *part = slice_of(bytes->data, size);
-    *bytes = slice_of(bytes->data + size, bytes->size - size);
-    return true;
-}
-
 bool link_take(struct slice *bytes, void *to, size_t size)
 {
-    struct slice part;
-    if (!cut(bytes, size, &part)) return false;
-    memcpy(to, part.data, size);
+    if (size > bytes->size) return false;
+    memcpy(to, bytes->data, size);
+    *bytes = slice_of(bytes->data + size, bytes->size - size);
     return true;
 }
 
@@ -33,16 +26,41 @@ bool link_next(struct slice *bytes, struct link_head *head, struct slice *body)
 {
     struct slice rest = *bytes;
     *head = (struct link_head){0};
-    if (!link_take(&rest, head, sizeof *head) || !cut(&rest, head->size, body)) return false;
-    *bytes = rest;
+    if (!link_take(&rest, head, sizeof *head) || head->size > rest.size) return false;
+    *body = slice_of(rest.data, head->size);
+    *bytes = slice_of(rest.data + head->size, rest.size - head->size);
     return true;
+}
+
+static struct slice rest_of(const struct mp_reader *reader)
+{
+    return slice_of(reader->at, (size_t)(reader->end - reader->at));
+}
+
+/* ---- requests for the host ---- */
+
+/* All numbers of a request. Its other bytes are padding and the pointer to its body. */
+static const struct field request_fields[] = {
+    {FIELD_AT(struct request, kind)},       {FIELD_AT(struct request, consistency)},
+    {FIELD_AT(struct request, session)},    {FIELD_AT(struct request, sequence)},
+    {FIELD_AT(struct request, timeout_ms)}, {FIELD_AT(struct request, term)},
+    {FIELD_AT(struct request, provenance)},
+};
+
+void link_write_submit(struct buffer *out, const struct request *request)
+{
+    for (size_t i = 0; i < sizeof request_fields / sizeof *request_fields; i++)
+        buffer_append(out, (const char *)request + request_fields[i].offset, request_fields[i].size);
 }
 
 bool link_read_submit(struct slice body, struct request *request, struct slice *name)
 {
     const struct mp_limits limits = {.depth = MP_SCAN_DEPTH_MAX, .elements = body.size, .bytes = body.size};
     uint32_t count;
-    if (!link_take(&body, request, sizeof *request)) return false;
+    *request = (struct request){0};
+    for (size_t i = 0; i < sizeof request_fields / sizeof *request_fields; i++) {
+        if (!link_take(&body, (char *)request + request_fields[i].offset, request_fields[i].size)) return false;
+    }
     request->body = body;
     if (request->kind == REQUEST_LIVE && live_body_read(&body, &(struct live_tag){0}, &(uint64_t){0})) return false;
     struct mp_reader reader = mp_reader_of(body);
@@ -51,75 +69,71 @@ bool link_read_submit(struct slice body, struct request *request, struct slice *
            (count == 2 || request->kind == REQUEST_SESSION) && mp_read_string(&reader, name);
 }
 
-/* ---- HTTP ---- */
-
-static void write_text(struct buffer *out, struct slice text)
-{
-    buffer_append(out, &(uint32_t){(uint32_t)text.size}, sizeof(uint32_t));
-    buffer_append_slice(out, text);
-}
-
-static bool read_text(struct slice *bytes, struct slice *text)
-{
-    uint32_t size;
-    return link_take(bytes, &size, sizeof size) && cut(bytes, size, text);
-}
+/* ---- HTTP: a row of msgpack values, and then the HTTP body ---- */
 
 static void write_headers(struct buffer *out, const struct http_header *headers, size_t count)
 {
-    buffer_append(out, &count, sizeof count);
+    mp_write_map(out, (uint32_t)count);
     for (size_t i = 0; i < count; i++) {
-        write_text(out, headers[i].name);
-        write_text(out, headers[i].value);
+        mp_write_string(out, headers[i].name);
+        mp_write_string(out, headers[i].value);
     }
 }
 
-static bool read_headers(struct slice *bytes, struct http_header *headers, size_t *count)
+static bool read_headers(struct mp_reader *reader, struct http_header *headers, size_t *count)
 {
-    if (!link_take(bytes, count, sizeof *count) || *count > LINK_HEADERS_MAX) return false;
-    for (size_t i = 0; i < *count; i++) {
-        if (!read_text(bytes, &headers[i].name) || !read_text(bytes, &headers[i].value)) return false;
+    uint32_t pairs;
+    if (!mp_read_map(reader, &pairs) || pairs > LINK_HEADERS_MAX) return false;
+    for (*count = 0; *count < pairs; ++*count) {
+        if (!mp_read_string(reader, &headers[*count].name) || !mp_read_string(reader, &headers[*count].value))
+            return false;
     }
     return true;
 }
 
 void link_write_request(struct buffer *out, const struct http_request *http)
 {
-    buffer_append(out, http->access, sizeof *http->access);
-    write_text(out, http->method);
-    write_text(out, http->path);
-    write_text(out, http->query);
-    write_text(out, http->address);
+    const struct slice texts[] = {http->method, http->path, http->query, http->address, slice_text(http->access->name)};
+    for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) mp_write_string(out, texts[i]);
+    mp_write_u64(out, http->access->role);
+    mp_write_u64(out, http->access->until_s);
     write_headers(out, http->headers, http->header_count);
 }
 
 void link_read_request(struct slice bytes, struct link_request *request)
 {
     struct http_request *http = &request->http;
-    *http = (struct http_request){.headers = request->headers, .access = &request->access};
-    bool whole = link_take(&bytes, &request->access, sizeof request->access) && read_text(&bytes, &http->method) &&
-                 read_text(&bytes, &http->path) && read_text(&bytes, &http->query) &&
-                 read_text(&bytes, &http->address) && read_headers(&bytes, request->headers, &http->header_count);
-    assert(whole); /* the node has written it */
-    http->body = bytes;
+    struct access *access = &request->access;
+    struct mp_reader reader = mp_reader_of(bytes);
+    struct slice name;
+    uint64_t role = ROLE_UNSET;
+    *http = (struct http_request){.headers = request->headers, .access = access};
+    bool whole = mp_read_string(&reader, &http->method) && mp_read_string(&reader, &http->path) &&
+                 mp_read_string(&reader, &http->query) && mp_read_string(&reader, &http->address) &&
+                 mp_read_string(&reader, &name) && slice_to_text(name, access->name, sizeof access->name) &&
+                 mp_read_u64(&reader, &role) && mp_read_u64(&reader, &access->until_s) &&
+                 read_headers(&reader, request->headers, &http->header_count);
+    assert(whole); /* the node has written these bytes */
+    access->role = (enum role)role;
+    http->body = rest_of(&reader);
 }
 
 void link_write_response(struct buffer *out, const struct http_response *http)
 {
-    buffer_append(out, &http->status, sizeof http->status);
-    buffer_append_byte(out, (uint8_t)http->kind);
+    mp_write_integer(out, http->status);
+    mp_write_u64(out, http->kind);
     write_headers(out, http->headers, http->header_count);
 }
 
 bool link_read_response(struct slice bytes, struct link_response *response)
 {
-    struct http_response *http = &response->http;
-    uint8_t kind;
-    *http = (struct http_response){.headers = response->headers};
-    if (!link_take(&bytes, &http->status, sizeof http->status) || !link_take(&bytes, &kind, 1) ||
-        !read_headers(&bytes, response->headers, &http->header_count))
+    struct mp_reader reader = mp_reader_of(bytes);
+    uint64_t status, kind;
+    size_t count;
+    if (!mp_read_u64(&reader, &status) || !mp_read_u64(&reader, &kind) ||
+        !read_headers(&reader, response->headers, &count))
         return false;
-    http->kind = (enum http_body)kind;
-    http->body = bytes;
-    return http->status >= 200 && http->status <= 599 && kind <= HTTP_BODY_VALUE;
+    response->http =
+        (struct http_response){(int)status, response->headers, count, (enum http_body)kind, .body = rest_of(&reader)};
+    return status >= 200 && status <= 599 && kind <= HTTP_BODY_VALUE;
 }

@@ -1,7 +1,7 @@
 /*
  * The link between a node (pool.c) and its worker (main.c): messages over a socket pair, and one page of memory. Both
- * are the same program, so structs travel as their bytes: a new number in struct request or struct reply needs no
- * change here. The node trusts neither the messages nor the page.
+ * are the same program, so numbers travel as their bytes. A struct does so only if it has no padding, which would be
+ * uninitialized. The node trusts neither the messages nor the page.
  */
 #ifndef MOONCLAVE_WORKER_PROTOCOL_H
 #define MOONCLAVE_WORKER_PROTOCOL_H
@@ -17,10 +17,10 @@ enum { LINK_SOCKET = 3, LINK_PAGE, LINK_PROGRAM }; /* the descriptors that a wor
 
 enum link_type {
     /* to the worker    number       body */
-    LINK_LOAD,  /*              struct link_setup, the bundle, its fsm_names, the config */
+    LINK_LOAD,  /*              struct link_setup; then the bundle, its fsm_names and the config as msgpack strings */
     LINK_SERVE, /* literals     an HTTP request */
     LINK_CANCEL,
-    LINK_REPLY, /* request id   struct reply, its body */
+    LINK_REPLY, /* request id   the enum error_code of the reply, then its body */
     LINK_EVENT, /*              one value */
     LINK_GOT,   /*              one value: the answer to LINK_GET */
     LINK_LEAD,  /* term         none. Starts the tasks; term 0 cancels them, and is sent back when that is done */
@@ -28,7 +28,7 @@ enum link_type {
     /* to the node */
     LINK_LOADED,  /* error code   the outline of the api, or the error's text */
     LINK_RESPOND, /*              an HTTP response */
-    LINK_SUBMIT,  /* request id   struct request, its body */
+    LINK_SUBMIT,  /* request id   the numbers of the request, then its body */
     LINK_RELAY,   /*              as for LINK_SUBMIT, but the reply is the HTTP response */
     LINK_GET,     /*              "status", "members" or "config" */
     LINK_LOG,     /* level        text */
@@ -37,13 +37,14 @@ enum link_type {
 };
 
 struct link_head {
-    uint64_t type, size; /* of the body */
-    uint64_t exchange;   /* that the message is about; 0: none */
-    uint64_t number;
+    uint64_t type;
+    uint64_t size;     /* of the body */
+    uint64_t exchange; /* the request id of the HTTP request that the message is about; 0: none */
+    uint64_t number;   /* its meaning depends on the type */
 };
 
 struct link_setup {
-    uint64_t memory_max, files_max, bundle_size, names_size;
+    uint64_t memory_max, files_max;
     uint64_t user, group; /* user 0: the node's */
 };
 
@@ -61,10 +62,10 @@ struct link_page {
 #define NOTHING ((struct slice){0})
 /* Appends a message whose body is `first` and `second`. */
 void link_write(struct buffer *out, struct link_head head, struct slice first, struct slice second);
-/* These two take from the front of the bytes, and return false if there are too few. *head is zero until a whole head
- * has come. */
+/* Takes a message from the front of the bytes. Returns false if it is incomplete; *head is zero if even that is. */
 bool link_next(struct slice *bytes, struct link_head *head, struct slice *body);
-bool link_take(struct slice *bytes, void *to, size_t size);
+bool link_take(struct slice *bytes, void *to, size_t size); /* copies from the front; false: too few bytes */
+void link_write_submit(struct buffer *out, const struct request *request); /* the caller appends the request's body */
 /* Reads the body of SUBMIT or RELAY. The request borrows from it; *name is that of its command, query or action.
  * Returns false if the body is not valid. */
 bool link_read_submit(struct slice body, struct request *request, struct slice *name);
