@@ -94,11 +94,6 @@ bool auth_required(const struct server *server)
     return server->auth.secrets.count > 0;
 }
 
-struct tls *auth_certificate_tls(struct server *server)
-{
-    return server->auth.certificate != NULL ? tls_serve(server->auth.certificate) : NULL;
-}
-
 /* ---- credentials that become invalid ---- */
 
 static bool has_expired(const struct access *access)
@@ -240,15 +235,11 @@ static bool is_own_host(const struct server *server, struct slice host)
     return false;
 }
 
+/* Is the origin http://HOST or https://HOST? */
 static bool is_own_origin(struct slice origin, struct slice host)
 {
-    const char *schemes[] = {"http://", "https://"};
-    for (size_t i = 0; i < 2; i++) {
-        size_t size = strlen(schemes[i]);
-        if (origin.size > size && memcmp(origin.data, schemes[i], size) == 0)
-            return same_text(slice_of(origin.data + size, origin.size - size), host);
-    }
-    return false;
+    struct slice scheme = slice_split(&origin, '/'), between = slice_split(&origin, '/');
+    return slice_is_listed(scheme, "http:, https:") && between.size == 0 && same_text(origin, host);
 }
 
 const char *auth_origin(const struct server *server, const struct http_request *http)
@@ -290,7 +281,6 @@ static enum error_code check_page(const struct server *server, const struct http
 enum error_code auth_identify_http(struct server *server, struct principal *principal, const struct http_request *http,
                                    struct error *error)
 {
-    static const char scheme[] = "bearer ";
     struct slice header;
     if (!auth_required(server)) {
         principal->access = full_access;
@@ -303,8 +293,7 @@ enum error_code auth_identify_http(struct server *server, struct principal *prin
         principal->credential = (struct credential){0}; /* an earlier request may have had a token */
         return ERROR_OK;
     }
-    size_t size = strlen(scheme);
-    if (header.size <= size || strncasecmp((const char *)header.data, scheme, size) != 0)
+    if (!same_text(slice_split(&header, ' '), slice_text("bearer")) || header.size == 0)
         return error_set(error, ERROR_UNAUTHORIZED, "the header must be `Authorization: Bearer TOKEN`");
-    return auth_identify_token(server, principal, slice_of(header.data + size, header.size - size), error);
+    return auth_identify_token(server, principal, header, error);
 }

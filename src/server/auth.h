@@ -19,10 +19,8 @@
 /* ---- for the connections between nodes ---- */
 
 bool auth_required(const struct server *server); /* false: there is no secret, so every client has full access */
-/* These two return TLS with a key from the secret, which the caller owns. auth_connect returns null without a secret.
- */
-struct tls *auth_accept(struct server *server);
-struct tls *auth_connect(struct server *server);
+struct tls *auth_accept(struct server *server);  /* the caller owns this TLS, which accepts keys from the secrets */
+struct tls *auth_connect(struct server *server); /* the caller owns this TLS, with a node's key; null: no secret */
 /* Is the credential still valid? Null is accepted: such a connection was made without a secret. */
 bool auth_accepts(const struct server *server, const struct credential *credential);
 /* Is it the credential that a node derives from the first secret in the file? */
@@ -41,7 +39,6 @@ struct principal {
 enum error_code auth_open(struct server *server, struct error *error); /* reads the secret file and the certificate */
 /* Reads the files again if they have changed. Call it once a second. Returns true if the secrets are new. */
 bool auth_reload(struct server *server);
-struct tls *auth_certificate_tls(struct server *server); /* for a new connection; null: there is no certificate */
 
 /* Sets the identity of a new connection, from its TLS handshake if it had one. */
 void auth_identify_stream(struct server *server, struct principal *principal, const struct net_stream *stream);

@@ -22,11 +22,6 @@
 
 /* ---- the limit ---- */
 
-size_t server_clients(const struct server *server)
-{
-    return server->connections.count;
-}
-
 size_t server_clients_max(const struct server *server)
 {
     size_t setting = server->settings->clients_max;
@@ -35,8 +30,9 @@ size_t server_clients_max(const struct server *server)
 
 static struct connection *longest_idle(const struct server *server, bool reserved, bool only_anonymous)
 {
-    struct connection *longest = NULL;
-    for (struct connection *at = server->connections.newest; at != NULL; at = at->next) {
+    struct connection *longest = NULL, *at;
+    LIST_FOREACH(at, &server->connections.all, link)
+    {
         if (at->reserved != reserved || (only_anonymous && !connection_is_anonymous(at)) || at->type->is_busy(at))
             continue;
         if (longest == NULL || net_stream_active_ms(at->stream) < net_stream_active_ms(longest->stream)) longest = at;
@@ -58,9 +54,9 @@ static bool evict(struct server *server, bool reserved)
         if (now_ms < server->connections.next_evict_ms) return false;
     }
     if (victim == NULL) return false;
-    size_t before = server->connections.count;
+    size_t before = server->metrics.clients;
     victim->type->close(victim);
-    assert(server->connections.count == before - 1);
+    assert(server->metrics.clients == before - 1);
     return true;
 }
 
@@ -68,7 +64,7 @@ static bool evict(struct server *server, bool reserved)
 
 void *connection_new(struct server *server, const struct connection_type *type, struct net_stream *stream, bool local)
 {
-    size_t count = server->connections.count, max = server_clients_max(server);
+    size_t count = server->metrics.clients, max = server_clients_max(server);
     bool full = count >= max && !evict(server, false);
     if (full && net_may_log(server->net, &server->connections.full, NULL))
         log_write(LOG_LEVEL_WARN, "net",
@@ -79,17 +75,15 @@ void *connection_new(struct server *server, const struct connection_type *type, 
         net_stream_close(stream);
         return NULL;
     }
-    struct connection *connection = memory_zero(1, type->size), **newest = &server->connections.newest;
-    *connection =
-        (struct connection){type, server, stream, *newest, newest, .principal.local = local, .reserved = full};
+    struct connection *connection = memory_zero(1, type->size);
+    *connection = (struct connection){type, server, stream, .principal.local = local, .reserved = full};
     connection->deferred = (struct deferred){.run = type->events.received, .context = connection};
-    if (*newest != NULL) (*newest)->back = &connection->next;
-    *newest = connection;
-    server->connections.count++;
+    LIST_INSERT_HEAD(&server->connections.all, connection, link);
+    server->metrics.clients++;
     auth_identify_stream(server, &connection->principal, stream);
     net_stream_bind(stream, &type->events, connection);
-    struct tls *tls = type->uses_certificate ? auth_certificate_tls(server) : NULL;
-    if (tls != NULL) net_stream_secure(stream, tls);
+    if (type->uses_certificate && server->auth.certificate != NULL)
+        net_stream_secure(stream, tls_serve(server->auth.certificate));
     return connection;
 }
 
@@ -100,9 +94,8 @@ void connection_deinit(struct connection *connection)
     connection->stream = NULL;
     pending_cancel_all(server, &connection->pending);
     net_cancel_deferred(server->net, &connection->deferred);
-    *connection->back = connection->next;
-    if (connection->next != NULL) connection->next->back = connection->back;
-    server->connections.count--;
+    LIST_REMOVE(connection, link);
+    server->metrics.clients--;
 }
 
 void connection_finish(struct connection *connection)
@@ -116,6 +109,14 @@ void connection_wake(void *context)
 {
     struct connection *connection = context;
     net_defer(connection->server->net, &connection->deferred);
+}
+
+void connection_ended(void *context)
+{
+    struct connection *connection = context;
+    connection->ended = true;
+    events_wake(connection->server); /* the client's polls for events wait no longer */
+    connection->type->events.received(connection);
 }
 
 void connection_broken(void *context, const char *why)
@@ -148,8 +149,8 @@ void connection_deny(const struct connection *connection, struct slice asked)
 
 void connections_recheck(struct server *server, bool secrets_changed)
 {
-    for (struct connection *at = server->connections.newest, *next; at != NULL; at = next) {
-        next = at->next;
+    for (struct connection *at = LIST_FIRST(&server->connections.all), *next; at != NULL; at = next) {
+        next = LIST_NEXT(at, link);
         if (auth_grace_has_ended(server, &at->principal, secrets_changed) && at->type->is_busy(at)) at->type->close(at);
     }
 }
@@ -174,7 +175,7 @@ enum error_code connection_admit(struct connection *connection, const struct ope
     const struct access *access = &connection->principal.access;
     enum operation_access audience = operation_access(operation);
     assert(needed != ROLE_UNSET);
-    if (connection->reserved && server->connections.count <= server_clients_max(server)) connection->reserved = false;
+    if (connection->reserved && server->metrics.clients <= server_clients_max(server)) connection->reserved = false;
     auth_recheck(server, &connection->principal);
     if (check_role(connection, needed, asked, error) != ERROR_OK) return error->code;
     bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0;

@@ -22,8 +22,8 @@ struct connection_type {
 struct connection {
     const struct connection_type *type;
     struct server *server;
-    struct net_stream *stream;       /* null: the connection is closed, but not freed yet */
-    struct connection *next, **back; /* back: the pointer that leads here */
+    struct net_stream *stream; /* null: the connection is closed, but not freed yet */
+    LIST_ENTRY(connection) link;
     struct principal principal;
     struct pending_list pending;
     struct deferred deferred;
@@ -40,6 +40,7 @@ void connection_deinit(struct connection *connection);
 void connection_finish(struct connection *connection);
 /* Makes the connection read its input again at the end of the turn. */
 void connection_wake(void *connection);
+void connection_ended(void *connection); /* for net_stream_events.ended: sets `ended`, and serves the input */
 void connection_broken(void *connection, const char *why); /* for net_stream_events.closed */
 /* Returns true if the client has too many unread answers. The stream's `drained` event then follows. */
 bool connection_is_backlogged(struct connection *connection);
@@ -70,8 +71,6 @@ static inline bool connection_is_anonymous(const struct connection *connection)
 
 /* Takes the stream, with its first bytes still unread. `local` means that it came from the unix socket. */
 void rpc_accept(struct server *server, struct net_stream *stream, bool local);
-/* Resumes the clients whose next request has waited for the roles of api.lua. */
-void rpc_resume_all(struct server *server);
 
 /* ---- live.c ---- */
 
@@ -79,6 +78,8 @@ void rpc_resume_all(struct server *server);
  * the one that the client has. With how->streams, the connection must be an HTTP connection. */
 void live_begin(struct connection *connection, uint64_t id, const struct request *query,
                 const struct live_options *how);
+/* Appends `before`, the value as JSON, and the empty line that ends a server-sent event. */
+void live_write_json(struct buffer *out, const char *before, struct slice value);
 bool live_is_stream(const struct http_request *http); /* does it ask for a live query as a stream? */
 
 /* ---- subscribers.c ---- */
@@ -87,8 +88,6 @@ void subscribers_open(struct server *server);
 /* Begins a long poll, which answers the message `id` in a later call. The params are [] or
  * [{"after", "boot_id", "types", "wait_ms", "max"}]. BAD_REQUEST; OVERLOADED: there are too many subscribers. */
 enum error_code subscribers_poll(struct connection *connection, uint64_t id, struct slice params, struct error *error);
-/* Ends the waits of the connection's polls, because its client sends no more. */
-void subscribers_end_waits(const struct connection *connection);
 /* Answers with server-sent events for as long as the connection lasts. The errors are those of subscribers_poll. */
 enum error_code subscribers_stream(struct web_connection *connection, const struct http_request *http,
                                    struct error *error);

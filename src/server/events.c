@@ -16,7 +16,7 @@ void events_note(struct server *server, enum event_type type, struct slice data)
     kept->type = type;
     buffer_clear(&kept->data);
     buffer_append_slice(&kept->data, data);
-    events->counts[type]++;
+    server->metrics.events[type]++;
     if (log_as_json) {
         struct buffer json = {0};
         if (json_from_value(data, &json, NULL) == ERROR_OK)
@@ -60,10 +60,5 @@ void events_wake(struct server *server)
     struct events *events = &server->events;
     bool for_api = server->app.api_loading || outline_hears_events(server->app.outline);
     if (!for_api) events->api_after = events->newest;
-    if (!server->closed && (for_api || events->subscribers != NULL)) net_defer(server->net, &events->deferred);
-}
-
-uint64_t events_count(const struct server *server, enum event_type type)
-{
-    return server->events.counts[type];
+    if (!server->closed && (for_api || !LIST_EMPTY(&events->subscribers))) net_defer(server->net, &events->deferred);
 }

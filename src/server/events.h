@@ -5,7 +5,6 @@
 #ifndef MOONCLAVE_SERVER_EVENTS_H
 #define MOONCLAVE_SERVER_EVENTS_H
 
-#include "base/types/event.h"
 #include "server/server.h"
 
 /* Records an event. `data` is a msgpack map, which is copied. May be called from within the host. */
@@ -15,6 +14,5 @@ void events_audit(struct server *server, enum event_type type, const char *ident
                   const char *address);
 /* Serves the subscribers at the end of the turn. Call it when a worker may have become able to take events. */
 void events_wake(struct server *server);
-uint64_t events_count(const struct server *server, enum event_type type); /* since the start of the process */
 
 #endif

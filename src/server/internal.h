@@ -40,11 +40,10 @@ struct events {
     size_t ring_size;
     uint64_t newest; /* the number of the last event; 0: there is none yet */
     uint64_t boot_id;
-    uint64_t counts[EVENT_TYPES];
     uint64_t denied_ms; /* when the current second of DENIED events began */
     unsigned denied;    /* DENIED events in that second */
 
-    struct subscriber *subscribers;
+    LIST_HEAD(, subscriber) subscribers;
     size_t subscriber_count;
     uint64_t api_after;       /* the last event that api.on_event has got */
     struct deferred deferred; /* serves the subscribers */
@@ -71,15 +70,14 @@ struct server {
     struct server_metrics metrics;
 
     struct {
-        struct pending_slot *slots;
+        struct pending_slot **slots;
         size_t count, capacity;
-        uint32_t free; /* the first free slot + 1; 0: none */
+        LIST_HEAD(, pending_slot) free;
     } pending;
     struct {
-        struct connection *newest;
-        size_t count;
-        size_t files_max;       /* how many of them the limit of open files allows */
-        uint64_t next_evict_ms; /* before this time, no connection has been idle for long enough to be evicted */
+        LIST_HEAD(, connection) all; /* newest first; metrics.clients counts them */
+        size_t files_max;            /* how many of them the limit of open files allows */
+        uint64_t next_evict_ms;      /* before this time, no connection has been idle for long enough to be evicted */
         struct log_gate full;
     } connections;
     struct live_event {
@@ -90,9 +88,9 @@ struct server {
     uv_timer_t auth_timer;  /* checks the secret file and the certificate for changes */
     uv_timer_t sweep_timer; /* closes idle HTTP connections */
     struct log_gate bad_client;
-    struct reply error; /* these two are for server_error */
-    struct buffer error_body;
-    struct buffer scratch; /* for use within one call */
+    struct reply error;       /* the last result of server_error */
+    struct buffer error_body; /* the body of that reply */
+    struct buffer scratch;    /* for use within one call */
 };
 
 #endif

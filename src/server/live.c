@@ -60,11 +60,11 @@ static void submit(void *context)
     struct live_query *live = context;
     struct server *server = live->connection->server;
     struct request request = live->query;
-    /* A stream begins, and recovers, without waiting for a change. */
+    /* The first result of a stream, and the first after a failure, are sent without waiting for a change. */
     uint64_t stream_ms = live->begun && live->failures == 0 ? COMMENT_MS : 0;
     buffer_clear(&server->scratch);
     buffer_append_slice(&server->scratch, request.body);
-    if (live->withheld[0] != 0) /* this request only passes the time */
+    if (live->withheld[0] != 0) /* the answer will be dropped: the request only serves as a timer */
         live_body_end(&server->scratch, slice_text(live->withheld), WITHHELD_MS);
     else
         live_body_end(&server->scratch, slice_text(live->how.after), live->how.streams ? stream_ms : live->how.wait_ms);
@@ -95,7 +95,7 @@ static bool is_transient(enum error_code code)
     return code == ERROR_OVERLOADED || error_http_status(code) >= 500;
 }
 
-static void write_json(struct buffer *out, const char *before, struct slice value)
+void live_write_json(struct buffer *out, const char *before, struct slice value)
 {
     buffer_append_text(out, before);
     if (json_from_value(value, out, NULL) != ERROR_OK) buffer_append_text(out, "null");
@@ -105,7 +105,7 @@ static void write_json(struct buffer *out, const char *before, struct slice valu
 static void send_json(struct web_connection *connection, const char *before, struct slice value)
 {
     struct buffer text = {0};
-    write_json(&text, before, value);
+    live_write_json(&text, before, value);
     web_write(connection, buffer_slice(&text), false);
     buffer_deinit(&text);
 }
@@ -115,16 +115,15 @@ static void stream_result(struct live_query *live, struct slice reply)
 {
     struct live_event *event = &live->connection->server->live_event;
     if (!slice_equal(reply, buffer_slice(&event->reply))) {
-        struct slice tag = {0}, value;
-        (void)mp_get_string(reply, "tag", &tag);
-        snprintf(event->tag, sizeof event->tag, "%.*s", (int)tag.size, (const char *)tag.data);
+        struct slice value;
+        if (!mp_get_text(reply, "tag", event->tag, sizeof event->tag)) event->tag[0] = 0;
         buffer_clear(&event->reply);
         buffer_append_slice(&event->reply, reply);
         buffer_clear(&event->text);
         bool failed = mp_map_get(reply, "error", &value);
         if (failed || mp_map_get(reply, "result", &value)) {
             buffer_append_format(&event->text, "id: %s\n", event->tag);
-            write_json(&event->text, failed ? "event: failed\ndata: " : "data: ", value);
+            live_write_json(&event->text, failed ? "event: failed\ndata: " : "data: ", value);
         } else {
             buffer_append_text(&event->text, ":\n\n");
         }
@@ -202,12 +201,10 @@ static void pass_on(struct live_query *live, const struct reply *reply)
  * submitted again. */
 static bool withhold(struct live_query *live, struct slice reply, bool loading)
 {
-    struct slice tag = slice_text("");
     if (!loading && live->withheld[0] == 0) return false;
     live->how.wait_ms = 0; /* a long poll has had its wait */
     if (!live->how.streams) add_pending(live);
-    if (loading) (void)mp_get_string(reply, "tag", &tag);
-    snprintf(live->withheld, sizeof live->withheld, "%.*s", (int)tag.size, (const char *)tag.data);
+    if (!loading || !mp_get_text(reply, "tag", live->withheld, sizeof live->withheld)) live->withheld[0] = 0;
     wanted(live);
     return true;
 }

@@ -4,51 +4,85 @@
 #include "base/msgpack/mp.h"
 #include "base/uri.h"
 
-#include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 
 #define SECONDS_MAX 86400.0
 #define WAIT_S      30.0 /* of a live query over msgpack-RPC, by default */
 #define EMPTY_ARRAY 0x90
+#define NIL         0xc0
 
 bool options_number(struct slice digits, uint64_t *number)
 {
     return slice_integer(digits, (int64_t *)number) && *number <= INT64_MAX;
 }
 
-bool options_find_unknown(struct slice map, const char *known, struct slice *name)
+enum error_code options_check_names(struct slice map, const char *known, struct error *error)
 {
     struct mp_reader reader = mp_reader_of(map);
-    if (!mp_read_map(&reader, &(uint32_t){0})) return false;
-    while (mp_read_string(&reader, name) && mp_skip(&reader, NULL)) {
-        if (!slice_is_listed(*name, known)) return true;
+    struct slice name;
+    if (!mp_read_map(&reader, &(uint32_t){0})) return ERROR_OK;
+    while (mp_read_string(&reader, &name) && mp_skip(&reader, NULL)) {
+        if (slice_is_listed(name, known)) continue;
+        name = utf8_for_message(name, 64);
+        return error_set(error, ERROR_BAD_REQUEST, "there is no option \"%.*s\": there are %s", (int)name.size,
+                         (const char *)name.data, known);
     }
-    return false;
+    return ERROR_OK;
 }
 
 /* ---- in either protocol ---- */
 
-static enum error_code set_consistency(struct request *request, struct slice name, struct error *error)
+static double parse_number(struct slice digits) /* -1: the text is not a number */
+{
+    char text[32], *end;
+    if (digits.size == 0 || !slice_to_text(digits, text, sizeof text)) return -1;
+    double number = strtod(text, &end);
+    return *end == 0 ? number : -1;
+}
+
+/* Returns -1 if the value is not a number. The numbers of a URL are strings. */
+static double number_of(struct slice value, bool in_url)
+{
+    struct mp_reader reader = mp_reader_of(value);
+    struct mp_item item;
+    if (!mp_read(&reader, &item)) return -1;
+    if (item.type == MP_STRING && in_url) return parse_number(item.string);
+    return item.type == MP_INTEGER ? (double)item.integer : item.type == MP_FLOAT ? item.number : -1;
+}
+
+/* Reads the options that every request has: `consistency` and `timeout`. */
+static enum error_code read_common(struct slice options, bool in_url, struct request *request, struct error *error)
 {
     static const char *const names[] = {
         [CONSISTENCY_LINEARIZABLE] = "linearizable",
         [CONSISTENCY_LEASE] = "lease",
         [CONSISTENCY_STALE] = "stale",
     };
-    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
-        if (!slice_equal(name, slice_text(names[i]))) continue;
-        request->consistency = (enum consistency)i;
-        return ERROR_OK;
+    struct slice value, name = {0};
+    if (mp_map_get(options, "consistency", &value)) {
+        (void)mp_get_string(options, "consistency", &name);
+        for (request->consistency = 0; !slice_equal(name, slice_text(names[request->consistency]));) {
+            if (request->consistency++ == CONSISTENCY_STALE)
+                return error_set(error, ERROR_BAD_REQUEST, "consistency is linearizable, lease or stale");
+        }
     }
-    return error_set(error, ERROR_BAD_REQUEST, "consistency is linearizable, lease or stale");
-}
-
-static enum error_code set_timeout(struct request *request, double seconds, struct error *error)
-{
+    if (!mp_map_get(options, "timeout", &value)) return ERROR_OK;
+    double seconds = number_of(value, in_url);
     if (!(seconds > 0 && seconds <= SECONDS_MAX))
         return error_set(error, ERROR_BAD_REQUEST, "timeout is a number of seconds, more than 0 and at most a day");
     request->timeout_ms = seconds < 0.001 ? 1 : (uint32_t)(seconds * 1000);
+    return ERROR_OK;
+}
+
+static enum error_code set_live(struct live_options *live, struct slice after, double seconds, struct error *error)
+{
+    const char *wrong = live_tag_read(after, &(struct live_tag){0});
+    if (!(seconds >= 0 && seconds * 1000 <= LIVE_WAIT_MS_MAX))
+        wrong = "wait is from 0 to 600 seconds; in a URL it has a unit, as in 500ms, 30s or 5m";
+    if (wrong != NULL) return error_set(error, ERROR_BAD_REQUEST, "%s", wrong);
+    live->asked = true;
+    live->wait_ms = (uint32_t)(seconds * 1000);
+    if (after.size > 0) memcpy(live->after, after.data, after.size);
     return ERROR_OK;
 }
 
@@ -63,14 +97,6 @@ static enum error_code set_once(struct request *request, bool keyed, struct slic
 }
 
 /* ---- HTTP ---- */
-
-static double seconds_of(struct slice value)
-{
-    char text[32], *end;
-    snprintf(text, sizeof text, "%.*s", (int)(value.size < 31 ? value.size : 31), (const char *)value.data);
-    double seconds = strtod(text, &end);
-    return *text == 0 || *end != 0 ? -1 : seconds;
-}
 
 /* Removes the listed keys from a map. If none is left, the buffer becomes empty. */
 static void remove_arguments(struct buffer *arguments, const char *names)
@@ -94,21 +120,12 @@ enum error_code options_read_query(struct slice query, struct request *request, 
                                    struct error *error)
 {
     struct buffer own = {0}, *all = arguments != NULL ? arguments : &own;
-    struct slice value;
     if (query.size == 0) return ERROR_OK;
     enum error_code code = uri_query_to_value(query, all);
     if (code != ERROR_OK) error_set(error, code, "%s", URI_QUERY_MALFORMED);
     if (request == NULL) return code;
-    if (code == ERROR_OK && mp_get_string(buffer_slice(all), "consistency", &value))
-        code = set_consistency(request, value, error);
-    if (code == ERROR_OK && mp_get_string(buffer_slice(all), "timeout", &value))
-        code = set_timeout(request, seconds_of(value), error);
-    if (code == ERROR_OK && options_find_unknown(buffer_slice(&own), "consistency, timeout", &value)) {
-        struct slice shown = utf8_for_message(value, 64);
-        code = error_set(error, ERROR_BAD_REQUEST,
-                         "there is no parameter \"%.*s\" here: there are consistency and timeout", (int)shown.size,
-                         (const char *)shown.data);
-    }
+    if (code == ERROR_OK) code = read_common(buffer_slice(all), true, request, error);
+    if (code == ERROR_OK) code = options_check_names(buffer_slice(&own), "consistency, timeout", error);
     if (code == ERROR_OK) remove_arguments(all, "consistency, timeout");
     buffer_deinit(&own);
     return code;
@@ -133,92 +150,13 @@ enum error_code options_read_headers(const struct http_request *http, struct req
     return code == ERROR_OK ? set_once(request, key.size > 0, key, error) : code;
 }
 
-/* ---- msgpack-RPC ---- */
-
-/* Returns false if the option is given, but is not a number from 1 to INT64_MAX. */
-static bool read_number(struct slice options, const char *name, uint64_t *number)
-{
-    struct slice value;
-    if (!mp_map_get(options, name, &value)) return true;
-    return mp_get_u64(options, name, number) && *number > 0 && *number <= INT64_MAX;
-}
-
-static enum error_code read_once(struct slice options, struct request *request, struct error *error)
-{
-    struct slice value, key = {0};
-    if (!read_number(options, "session", &request->session) || !read_number(options, "sequence", &request->sequence))
-        return error_set(error, ERROR_BAD_REQUEST, "session and sequence are whole numbers from 1 to 2^63 - 1");
-    bool keyed = mp_map_get(options, "key", &value);
-    if (keyed && !mp_get_string(options, "key", &key)) return error_set(error, ERROR_BAD_REQUEST, "key is a string");
-    return set_once(request, keyed, key, error);
-}
-
-static double number_of(struct slice value) /* -1: it is not a number */
-{
-    struct mp_reader reader = mp_reader_of(value);
-    struct mp_item item;
-    if (!mp_read(&reader, &item)) return -1;
-    return item.type == MP_INTEGER ? (double)item.integer : item.type == MP_FLOAT ? item.number : -1;
-}
-
-static enum error_code read_options(struct slice options, struct request *request, struct error *error)
-{
-    struct slice value, name = {0};
-    if (options.data[0] == EMPTY_ARRAY || options.data[0] == 0xc0) return ERROR_OK; /* [] or nil: no options */
-    const char *known = request->kind == REQUEST_LIVE ? "consistency, timeout, after, wait"
-                                                      : "consistency, timeout, session, sequence, key";
-    struct mp_reader reader = mp_reader_of(options);
-    if (!mp_read_map(&reader, &(uint32_t){0})) return error_set(error, ERROR_BAD_REQUEST, "options are a map");
-    if (options_find_unknown(options, known, &value)) {
-        struct slice shown = utf8_for_message(value, 64);
-        return error_set(error, ERROR_BAD_REQUEST, "there is no option \"%.*s\": there are %s", (int)shown.size,
-                         (const char *)shown.data, known);
-    }
-    enum error_code code = ERROR_OK;
-    if (mp_map_get(options, "consistency", &value)) {
-        (void)mp_get_string(options, "consistency", &name);
-        code = set_consistency(request, name, error);
-    }
-    if (code == ERROR_OK && mp_map_get(options, "timeout", &value))
-        code = set_timeout(request, number_of(value), error);
-    return code == ERROR_OK && request->kind == REQUEST_COMMAND ? read_once(options, request, error) : code;
-}
-
-enum error_code options_read_params(struct slice params, struct slice *arguments, struct request *request,
-                                    struct error *error)
-{
-    static const uint8_t empty_array = EMPTY_ARRAY;
-    struct mp_reader reader = mp_reader_of(params);
-    uint32_t count;
-    struct slice options;
-    *arguments = slice_of(&empty_array, 1);
-    if (!mp_read_array(&reader, &count) || count > 2 || (count > 0 && !mp_skip(&reader, arguments)) ||
-        (count > 1 && !mp_skip(&reader, &options)))
-        return error_set(error, ERROR_BAD_REQUEST, "params are [arguments] or [arguments, options]");
-    return count > 1 ? read_options(options, request, error) : ERROR_OK;
-}
-
-/* ---- live queries ---- */
-
-static enum error_code set_live(struct live_options *live, struct slice after, double seconds, struct error *error)
-{
-    const char *wrong = live_tag_read(after, &(struct live_tag){0});
-    if (!(seconds >= 0 && seconds * 1000 <= LIVE_WAIT_MS_MAX))
-        wrong = "wait is from 0 to 600 seconds; in a URL it has a unit, as in 500ms, 30s or 5m";
-    if (wrong != NULL) return error_set(error, ERROR_BAD_REQUEST, "%s", wrong);
-    live->asked = true;
-    live->wait_ms = (uint32_t)(seconds * 1000);
-    if (after.size > 0) memcpy(live->after, after.data, after.size);
-    return ERROR_OK;
-}
-
 static double duration_of(struct slice text) /* in seconds; negative: not a number with a unit */
 {
     size_t size = text.size;
     while (size > 0 && text.data[size - 1] > '9') size--;
     struct slice unit = slice_of(text.data + size, text.size - size);
     if (unit.size == 0 || !slice_is_listed(unit, "ms, s, m")) return -1;
-    return seconds_of(slice_of(text.data, size)) * (unit.size == 2 ? 0.001 : unit.data[0] == 'm' ? 60 : 1);
+    return parse_number(slice_of(text.data, size)) * (unit.size == 2 ? 0.001 : unit.data[0] == 'm' ? 60 : 1);
 }
 
 enum error_code options_take_live(const struct http_request *http, struct buffer *arguments, struct live_options *live,
@@ -242,13 +180,52 @@ enum error_code options_take_live(const struct http_request *http, struct buffer
     return code;
 }
 
-enum error_code options_read_live(struct slice params, struct live_options *live, struct error *error)
+/* ---- msgpack-RPC ---- */
+
+/* Returns false if the option is given, but is not a number from 1 to INT64_MAX. */
+static bool read_number(struct slice options, const char *name, uint64_t *number)
 {
-    struct mp_reader reader = mp_reader_of(params);
-    struct slice options, value, after = {0};
-    if (!mp_read_array(&reader, &(uint32_t){0}) || !mp_skip(&reader, NULL) || !mp_skip(&reader, &options))
-        return set_live(live, after, 0, error);
-    if (mp_map_get(options, "after", &value) && value.data[0] != 0xc0 && !mp_get_string(options, "after", &after))
+    struct slice value;
+    if (!mp_map_get(options, name, &value)) return true;
+    return mp_get_u64(options, name, number) && *number > 0 && *number <= INT64_MAX;
+}
+
+static enum error_code read_once(struct slice options, struct request *request, struct error *error)
+{
+    struct slice value, key = {0};
+    if (!read_number(options, "session", &request->session) || !read_number(options, "sequence", &request->sequence))
+        return error_set(error, ERROR_BAD_REQUEST, "session and sequence are whole numbers from 1 to 2^63 - 1");
+    bool keyed = mp_map_get(options, "key", &value);
+    if (keyed && !mp_get_string(options, "key", &key)) return error_set(error, ERROR_BAD_REQUEST, "key is a string");
+    return set_once(request, keyed, key, error);
+}
+
+static enum error_code read_live(struct slice options, struct live_options *live, struct error *error)
+{
+    struct slice value, after = {0};
+    if (mp_map_get(options, "after", &value) && value.data[0] != NIL && !mp_get_string(options, "after", &after))
         return error_set(error, ERROR_BAD_REQUEST, "after is the tag of the last answer, a string");
-    return set_live(live, after, mp_map_get(options, "wait", &value) ? number_of(value) : WAIT_S, error);
+    return set_live(live, after, mp_map_get(options, "wait", &value) ? number_of(value, false) : WAIT_S, error);
+}
+
+enum error_code options_read_params(struct slice params, struct slice *arguments, struct request *request,
+                                    struct live_options *live, struct error *error)
+{
+    static const uint8_t empty_array = EMPTY_ARRAY;
+    struct mp_reader reader = mp_reader_of(params);
+    uint32_t count;
+    struct slice options;
+    *arguments = slice_of(&empty_array, 1);
+    if (!mp_read_array(&reader, &count) || count > 2 || (count > 0 && !mp_skip(&reader, arguments)) ||
+        (count > 1 && !mp_skip(&reader, &options)))
+        return error_set(error, ERROR_BAD_REQUEST, "params are [arguments] or [arguments, options]");
+    if (count < 2) return ERROR_OK;
+    reader = mp_reader_of(options);
+    if (options.data[0] != EMPTY_ARRAY && options.data[0] != NIL && !mp_read_map(&reader, &count))
+        return error_set(error, ERROR_BAD_REQUEST, "options are a map");
+    const char *known = request->kind == REQUEST_LIVE ? "consistency, timeout, after, wait"
+                                                      : "consistency, timeout, session, sequence, key";
+    if (options_check_names(options, known, error) || read_common(options, false, request, error)) return error->code;
+    if (request->kind == REQUEST_LIVE) return read_live(options, live, error);
+    return request->kind == REQUEST_COMMAND ? read_once(options, request, error) : ERROR_OK;
 }

@@ -6,8 +6,8 @@
 #include "base/types/request.h"
 
 bool options_number(struct slice digits, uint64_t *number); /* false: it is not a number from 0 to INT64_MAX */
-/* Returns true, with the key in *name, if the map has a key that is not in a list like "after, wait". */
-bool options_find_unknown(struct slice map, const char *known, struct slice *name);
+/* Refuses a map that has a key which is not in a list like "after, wait". */
+enum error_code options_check_names(struct slice map, const char *known, struct error *error);
 
 /* Reads `consistency` and `timeout` from a query string, unless `request` is null. The other parameters go to the empty
  * buffer `arguments` as one map, which stays empty without any. If `arguments` is null, they are refused. */
@@ -16,12 +16,6 @@ enum error_code options_read_query(struct slice query, struct request *request, 
 /* Reads the headers for exactly-once execution: Moonclave-Session and Moonclave-Sequence, or Idempotency-Key. Sets the
  * request's kind, session and sequence. */
 enum error_code options_read_headers(const struct http_request *http, struct request *request, struct error *error);
-
-/* Reads the params of msgpack-RPC: [], [arguments] or [arguments, {"consistency": ..., "timeout": seconds}]. A command
- * may also have "session" and "sequence", or "key". The caller sets request->kind first. *arguments is one value, and
- * [] if none is given. */
-enum error_code options_read_params(struct slice params, struct slice *arguments, struct request *request,
-                                    struct error *error);
 
 /* The options of a live query. Initially zero. */
 struct live_options {
@@ -34,7 +28,11 @@ struct live_options {
  * names: `live` with a value, `wait` without a unit and `after` without `wait` stay. */
 enum error_code options_take_live(const struct http_request *http, struct buffer *arguments, struct live_options *live,
                                   struct error *error);
-/* Reads the options "after" and "wait" of params that options_read_params has accepted. */
-enum error_code options_read_live(struct slice params, struct live_options *live, struct error *error);
+
+/* Reads the params of msgpack-RPC: [], [arguments] or [arguments, {"consistency": ..., "timeout": seconds}]. A command
+ * may also have "session" and "sequence", or "key". A live query may have "after" and "wait", which go to *live. The
+ * caller sets request->kind first. *arguments is one value, and [] if none is given. */
+enum error_code options_read_params(struct slice params, struct slice *arguments, struct request *request,
+                                    struct live_options *live, struct error *error);
 
 #endif

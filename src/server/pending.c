@@ -1,4 +1,4 @@
-/* An array of slots. A request id is the number of a slot and how often it was used, so a lookup is one access. */
+/* An array of slots. A request id has the number of its slot in the lower half, and counts the slot's uses above. */
 #include "server/pending.h"
 
 #include "base/memory.h"
@@ -8,57 +8,31 @@
 
 struct pending_slot {
     struct pending pending;
-    struct pending_list *list;
-    uint32_t next, previous; /* slot + 1 in the list; `next` also links the free slots */
-    uint32_t uses;           /* odd while the slot is taken */
+    struct pending_list *list;     /* null: the slot is free */
+    LIST_ENTRY(pending_slot) link; /* in that list, or among the free slots */
+    uint64_t request_id;           /* the upper half is odd, so the id is never 0 */
 };
 
-static uint32_t take_slot(struct server *server)
+static void add_slot(struct server *server)
 {
-    if (server->pending.free != 0) {
-        uint32_t at = server->pending.free - 1;
-        server->pending.free = server->pending.slots[at].next;
-        return at;
-    }
+    struct pending_slot *slot = memory_alloc(sizeof *slot);
+    *slot = (struct pending_slot){.request_id = UINT64_C(1) << 32 | server->pending.count};
     server->pending.slots = memory_grow(server->pending.slots, server->pending.count, &server->pending.capacity,
-                                        sizeof *server->pending.slots);
-    server->pending.slots[server->pending.count].uses = 0;
-    return (uint32_t)server->pending.count++;
-}
-
-/* Frees the slot, and returns the request that it held. */
-static struct pending release_slot(struct server *server, uint32_t at)
-{
-    struct pending_slot *slots = server->pending.slots, *slot = &slots[at];
-    assert(slot->list->count > 0);
-    slot->list->count--;
-    if (slot->previous != 0)
-        slots[slot->previous - 1].next = slot->next;
-    else
-        slot->list->first = slot->next;
-    if (slot->next != 0) slots[slot->next - 1].previous = slot->previous;
-    slot->uses++;
-    slot->next = server->pending.free;
-    server->pending.free = at + 1;
-    server->metrics.pending--;
-    return slot->pending;
-}
-
-static uint64_t id_of(const struct server *server, uint32_t at)
-{
-    return (uint64_t)server->pending.slots[at].uses << 32 | at;
+                                        sizeof(struct pending_slot *));
+    server->pending.slots[server->pending.count++] = slot;
+    LIST_INSERT_HEAD(&server->pending.free, slot, link);
 }
 
 uint64_t pending_add(struct server *server, struct pending_list *list, struct pending pending)
 {
-    uint32_t at = take_slot(server);
-    struct pending_slot *slots = server->pending.slots;
-    slots[at] = (struct pending_slot){pending, list, .next = list->first, .uses = slots[at].uses + 1};
-    if (list->first != 0) slots[list->first - 1].previous = at + 1;
-    list->first = at + 1;
+    if (LIST_EMPTY(&server->pending.free)) add_slot(server);
+    struct pending_slot *slot = LIST_FIRST(&server->pending.free);
+    LIST_REMOVE(slot, link);
+    *slot = (struct pending_slot){pending, list, .request_id = slot->request_id + (UINT64_C(2) << 32)};
+    LIST_INSERT_HEAD(&list->slots, slot, link);
     list->count++;
     server->metrics.pending++;
-    return id_of(server, at);
+    return slot->request_id;
 }
 
 void pending_submit(struct server *server, struct pending_list *list, struct pending pending,
@@ -69,28 +43,35 @@ void pending_submit(struct server *server, struct pending_list *list, struct pen
 
 const struct pending *pending_find(const struct server *server, uint64_t request_id)
 {
-    uint32_t at = (uint32_t)request_id, uses = (uint32_t)(request_id >> 32);
-    if (at >= server->pending.count || server->pending.slots[at].uses != uses || uses % 2 == 0) return NULL;
-    return &server->pending.slots[at].pending;
+    if ((uint32_t)request_id >= server->pending.count) return NULL;
+    const struct pending_slot *slot = server->pending.slots[(uint32_t)request_id];
+    return slot->list != NULL && slot->request_id == request_id ? &slot->pending : NULL;
+}
+
+struct pending pending_remove(struct server *server, uint64_t request_id)
+{
+    if (pending_find(server, request_id) == NULL) return (struct pending){0};
+    struct pending_slot *slot = server->pending.slots[(uint32_t)request_id];
+    assert(slot->list->count > 0);
+    slot->list->count--;
+    slot->list = NULL;
+    LIST_REMOVE(slot, link);
+    LIST_INSERT_HEAD(&server->pending.free, slot, link);
+    server->metrics.pending--;
+    return slot->pending;
 }
 
 void pending_reply(struct server *server, uint64_t request_id, const struct reply *reply)
 {
-    if (pending_find(server, request_id) == NULL) return;
-    const struct pending pending = release_slot(server, (uint32_t)request_id);
-    pending.reply(&pending, reply);
-}
-
-void pending_remove(struct server *server, uint64_t request_id)
-{
-    if (pending_find(server, request_id) != NULL) release_slot(server, (uint32_t)request_id);
+    const struct pending pending = pending_remove(server, request_id);
+    if (pending.reply != NULL) pending.reply(&pending, reply);
 }
 
 void pending_cancel_all(struct server *server, struct pending_list *list)
 {
-    while (list->first != 0) {
-        uint64_t request_id = id_of(server, list->first - 1);
-        const struct pending pending = release_slot(server, list->first - 1);
+    while (!LIST_EMPTY(&list->slots)) {
+        uint64_t request_id = LIST_FIRST(&list->slots)->request_id;
+        const struct pending pending = pending_remove(server, request_id);
         if (pending.cancel != NULL) pending.cancel(pending.owner);
         host_cancel(server->host, request_id);
     }

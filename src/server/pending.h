@@ -13,13 +13,13 @@ struct pending {
     void *owner;
     uint64_t id;                 /* the owner's own number for the request, such as the id of an RPC message */
     void (*cancel)(void *owner); /* called by pending_cancel_all; may be null */
-    uint64_t began_us;           /* these two are for the metrics of msgpack-RPC */
-    enum metrics_route route;
+    uint64_t began_us;           /* for the metrics of msgpack-RPC */
+    enum metrics_route route;    /* for the metrics of msgpack-RPC */
 };
 
 /* The requests that are cancelled together, such as those of one connection. Initially zero. */
 struct pending_list {
-    uint32_t first; /* slot + 1; 0: the list is empty */
+    LIST_HEAD(, pending_slot) slots;
     uint32_t count;
 };
 
@@ -32,8 +32,8 @@ void pending_submit(struct server *server, struct pending_list *list, struct pen
 const struct pending *pending_find(const struct server *server, uint64_t request_id);
 /* Removes the request and calls its `reply`. Does nothing if the request no longer waits. */
 void pending_reply(struct server *server, uint64_t request_id, const struct reply *reply);
-/* Removes the request without a callback. Does nothing if the request no longer waits. */
-void pending_remove(struct server *server, uint64_t request_id);
+/* Removes the request without a callback, and returns it. Returns zeros if the request no longer waits. */
+struct pending pending_remove(struct server *server, uint64_t request_id);
 /* Removes all requests of the list, also from the host, and calls their `cancel`. */
 void pending_cancel_all(struct server *server, struct pending_list *list);
 

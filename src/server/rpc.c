@@ -140,8 +140,9 @@ static enum error_code submit(struct rpc_client *client, uint64_t id, const stru
     struct request request = {.kind = operation != NULL ? operation->kind : REQUEST_COMMAND};
     struct buffer *body = &server->scratch;
     struct slice arguments;
+    struct live_options how = {0};
     enum error_code code = operation == NULL ? find_function(server, name, &request.kind, error) : ERROR_OK;
-    if (code == ERROR_OK) code = options_read_params(params, &arguments, &request, error);
+    if (code == ERROR_OK) code = options_read_params(params, &arguments, &request, &how, error);
     if (code != ERROR_OK) return code;
     buffer_clear(body);
     if (request.kind != REQUEST_SESSION) {
@@ -157,8 +158,6 @@ static enum error_code submit(struct rpc_client *client, uint64_t id, const stru
     if (live) request.kind = REQUEST_QUERY;
     if (connection_may_call(&client->base, &request, error) != ERROR_OK) return error->code;
     if (live) {
-        struct live_options how = {0};
-        if (options_read_live(params, &how, error) != ERROR_OK) return error->code;
         live_begin(&client->base, id, &request, &how);
     } else {
         const struct pending pending = {answered, client, id, NULL, net_now_us(), metrics_route_of(request.kind)};
@@ -203,7 +202,7 @@ static enum error_code call_backup(struct rpc_client *client, uint64_t id, const
         return error_set(error, ERROR_BAD_REQUEST, "a backup is read one request at a time");
     if (!opens && client->backup == NULL)
         return error_set(error, ERROR_BAD_REQUEST, "no backup is open on this connection: call backup/open first");
-    enum error_code code = options_read_params(params, &arguments, &options, error);
+    enum error_code code = options_read_params(params, &arguments, &options, NULL, error);
     if (code != ERROR_OK) return code;
     client->backup_id = id;
     if (!opens) {
@@ -238,7 +237,7 @@ static void console_report(void *server, const char *method, struct buffer *out)
     assert(known);
 }
 
-/* A client that sends no more but still reads gets its answer. */
+/* Runs the Lua for SLICE_US. It is cancelled if the client has left, but not if the client has only stopped sending. */
 static void run_slice(void *context)
 {
     struct rpc_client *client = context;
@@ -406,14 +405,6 @@ static void pump(void *context)
         net_stream_resume(connection->stream);
 }
 
-static void ended(void *context)
-{
-    struct rpc_client *client = context;
-    client->base.ended = true;
-    subscribers_end_waits(&client->base);
-    pump(client);
-}
-
 /* ---- connections ---- */
 
 static bool is_busy(const void *context)
@@ -434,7 +425,7 @@ static void close_client(void *context)
 
 static const struct connection_type rpc_type = {
     .size = sizeof(struct rpc_client),
-    .events = {pump, ended, connection_wake, connection_broken},
+    .events = {pump, connection_ended, connection_wake, connection_broken},
     .anonymous_bytes_max = ANONYMOUS_BYTES_MAX,
     .is_busy = is_busy,
     .close = close_client,
@@ -445,11 +436,4 @@ void rpc_accept(struct server *server, struct net_stream *stream, bool local)
 {
     struct rpc_client *client = connection_new(server, &rpc_type, stream, local);
     if (client != NULL) pump(client);
-}
-
-void rpc_resume_all(struct server *server)
-{
-    for (struct connection *at = server->connections.newest; at != NULL; at = at->next) {
-        if (at->type == &rpc_type && ((struct rpc_client *)at)->paused) connection_wake(at);
-    }
 }

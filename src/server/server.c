@@ -72,7 +72,7 @@ void server_stop(struct server *server)
 void server_close(struct server *server)
 {
     server->stopping = true;
-    for (struct connection *at; (at = server->connections.newest) != NULL;) at->type->close(at);
+    for (struct connection *at; (at = LIST_FIRST(&server->connections.all)) != NULL;) at->type->close(at);
     if (server->redis != NULL) redis_end(server);
     net_cancel_deferred(server->net, &server->events.deferred);
     uv_close((uv_handle_t *)&server->events.timer, NULL);
@@ -95,6 +95,7 @@ void server_free(struct server *server)
     buffer_deinit(&server->live_event.text);
     buffer_deinit(&server->error_body);
     buffer_deinit(&server->scratch);
+    for (size_t i = 0; i < server->pending.count; i++) memory_free(server->pending.slots[i]);
     memory_free(server->pending.slots);
     memory_free(server);
 }
@@ -144,7 +145,8 @@ static void end_loading(struct server *server, bool failed)
     server->app.api_loading = false;
     server->app.api_tried = true;
     server->app.api_failed = failed;
-    rpc_resume_all(server);
+    struct connection *at;
+    LIST_FOREACH(at, &server->connections.all, link) connection_wake(at); /* its next request may wait for the roles */
 }
 
 void server_api_loaded(struct server *server, struct outline *outline)

@@ -8,6 +8,7 @@
 #define MOONCLAVE_SERVER_SERVER_H
 
 #include "base/histogram.h"
+#include "base/types/event.h"
 #include "base/types/request.h"
 #include "base/types/settings.h"
 #include "net/net.h"
@@ -106,7 +107,6 @@ enum server_protocol {
 
 /* Takes the stream, including input that is not consumed yet. Closes it if there are too many clients. */
 void server_accept(struct server *server, enum server_protocol protocol, struct net_stream *stream);
-size_t server_clients(const struct server *server); /* open connections */
 /* Returns the setting clients_max, or less if the process may not open so many files. */
 size_t server_clients_max(const struct server *server);
 
@@ -155,6 +155,8 @@ struct server_metrics {
     struct histogram http[METRICS_ROUTES], rpc[METRICS_ROUTES]; /* the time from a request to its answer */
     uint64_t responses[6];                                      /* of HTTP, by status / 100; 0: any other status */
     uint64_t redis_commands;
+    uint64_t events[EVENT_TYPES];
+    size_t clients;   /* connections that are open now */
     uint64_t pending; /* requests that wait for an answer now */
 };
 

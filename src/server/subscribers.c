@@ -10,7 +10,6 @@
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "protocol/http/json.h"
 #include "server/http/connection.h"
 #include "server/options.h"
 
@@ -40,7 +39,7 @@ struct cursor {
 };
 
 struct subscriber {
-    struct subscriber *next, **back; /* back: the pointer that leads here */
+    LIST_ENTRY(subscriber) link;
     struct connection *connection;
     struct cursor cursor;
     bool restarted;      /* the node was restarted since its last event, and it was not told yet */
@@ -53,8 +52,7 @@ struct subscriber {
 static void subscriber_free(void *context)
 {
     struct subscriber *subscriber = context;
-    *subscriber->back = subscriber->next;
-    if (subscriber->next != NULL) subscriber->next->back = subscriber->back;
+    LIST_REMOVE(subscriber, link);
     subscriber->connection->server->events.subscriber_count--;
     memory_free(subscriber);
 }
@@ -116,7 +114,8 @@ static void serve_poll(struct server *server, struct subscriber *subscriber, uin
     uint32_t count = 0;
     for (; count < cursor->max && take_next(&server->events, cursor) != NULL; count++)
         write_event(server, cursor->after, subscriber->connection->principal.access.role, &list);
-    if (count == 0 && cursor->lost == 0 && !subscriber->restarted && now_ms < subscriber->due_ms) return;
+    bool waits = now_ms < subscriber->due_ms && !subscriber->connection->ended;
+    if (count == 0 && cursor->lost == 0 && !subscriber->restarted && waits) return;
     struct mp_map map = mp_map_begin(&body);
     mp_put_u64(&map, "boot_id", server->events.boot_id);
     mp_write_array(mp_put(&map, "events"), count);
@@ -135,7 +134,7 @@ static void serve_stream(struct server *server, struct subscriber *subscriber, u
     struct web_connection *connection = (struct web_connection *)subscriber->connection;
     struct cursor *cursor = &subscriber->cursor;
     const struct kept_event *kept = NULL;
-    struct buffer *out, json = {0};
+    struct buffer *out;
     int slice = STREAM_SLICE;
     while ((out = web_body(connection)) != NULL && slice-- > 0 && (kept = take_next(&server->events, cursor)) != NULL) {
         if (cursor->lost > 0 || subscriber->restarted) {
@@ -145,17 +144,15 @@ static void serve_stream(struct server *server, struct subscriber *subscriber, u
             subscriber->restarted = false;
         }
         buffer_clear(&server->scratch);
-        buffer_clear(&json);
         write_event(server, cursor->after, connection->base.principal.access.role, &server->scratch);
-        if (json_from_value(buffer_slice(&server->scratch), &json, NULL) != ERROR_OK) continue;
-        buffer_append_format(out, "id: %" PRIu64 ".%" PRIu64 "\nevent: %s\ndata: %.*s\n\n", server->events.boot_id,
-                             cursor->after, event_name(kept->type), (int)json.size, json.data);
+        buffer_append_format(out, "id: %" PRIu64 ".%" PRIu64 "\nevent: %s\n", server->events.boot_id, cursor->after,
+                             event_name(kept->type));
+        live_write_json(out, "data: ", buffer_slice(&server->scratch));
         subscriber->due_ms = now_ms + HEARTBEAT_MS;
     }
     if (out != NULL && kept != NULL) events_wake(server);
     if (out != NULL && now_ms >= subscriber->due_ms) buffer_append_text(out, ":\n\n");
     if (now_ms >= subscriber->due_ms) subscriber->due_ms = now_ms + HEARTBEAT_MS;
-    buffer_deinit(&json);
 }
 
 static void timer_fired(uv_timer_t *timer)
@@ -167,7 +164,7 @@ static void timer_fired(uv_timer_t *timer)
 static void arm(struct events *events, uint64_t now_ms)
 {
     uint64_t first_ms = UINT64_MAX;
-    for (const struct subscriber *at = events->subscribers; at != NULL; at = at->next) {
+    for (const struct subscriber *at = LIST_FIRST(&events->subscribers); at != NULL; at = LIST_NEXT(at, link)) {
         if (at->due_ms < first_ms) first_ms = at->due_ms;
     }
     if (first_ms == UINT64_MAX)
@@ -182,8 +179,8 @@ static void serve_all(void *context)
     uint64_t now_ms = net_turn_ms(server->net);
     struct error error;
     serve_api(server);
-    for (struct subscriber *at = server->events.subscribers, *next; at != NULL; at = next) {
-        next = at->next;
+    for (struct subscriber *at = LIST_FIRST(&server->events.subscribers), *next; at != NULL; at = next) {
+        next = LIST_NEXT(at, link);
         bool valid = auth_still_valid(server, &at->connection->principal.access, &error) == ERROR_OK;
         if (at->request_id != 0 && valid)
             serve_poll(server, at, now_ms);
@@ -206,30 +203,23 @@ void subscribers_open(struct server *server)
 
 /* ---- what a client asks for ---- */
 
-static enum error_code set_types(struct slice list, uint64_t *types, struct error *error)
+/* Reads the option `types`, which is a text like "leader,role" or a list of names. */
+static enum error_code read_types(struct slice options, uint64_t *types, struct error *error)
 {
-    struct slice wrong;
-    if (event_types_of(list, types, &wrong)) return ERROR_OK;
-    return error_set(error, ERROR_BAD_REQUEST, "there is no type of event \"%.*s\"",
-                     (int)(wrong.size < 64 ? wrong.size : 64), (const char *)wrong.data);
-}
-
-/* Reads "leader,role", or a list of names. */
-static bool read_types(struct mp_reader reader, uint64_t *types, struct error *error)
-{
-    struct mp_item item;
-    struct slice name;
-    if (mp_read(&reader, &item) && item.type == MP_STRING) return set_types(item.string, types, error) == ERROR_OK;
-    bool valid = item.type == MP_ARRAY;
-    if (valid && item.count > 0) *types = 0;
-    for (uint32_t i = 0; valid && i < item.count; i++) {
-        uint64_t one = 0;
-        valid = mp_read_string(&reader, &name) && name.size > 0;
-        if (valid && set_types(name, &one, error) != ERROR_OK) return false;
-        *types |= one;
+    struct slice value, names, wrong;
+    if (!mp_map_get(options, "types", &value)) return ERROR_OK;
+    struct mp_reader reader = mp_reader_of(value);
+    bool is_list = mp_read_array(&reader, &(uint32_t){0});
+    if (!is_list) reader = mp_reader_of(value);
+    for (uint64_t all = 0, named; !mp_at_end(&reader); *types = all) {
+        if (!mp_read_string(&reader, &names) || (is_list && names.size == 0))
+            return error_set(error, ERROR_BAD_REQUEST, "`types` is a list of names");
+        if (!event_types_of(names, &named, &wrong))
+            return error_set(error, ERROR_BAD_REQUEST, "there is no type of event \"%.*s\"",
+                             (int)(wrong.size < 64 ? wrong.size : 64), (const char *)wrong.data);
+        all |= named;
     }
-    if (!valid) error_set(error, ERROR_BAD_REQUEST, "`types` is a list of names");
-    return valid;
+    return ERROR_OK;
 }
 
 static enum error_code read_params(struct slice params, struct cursor *cursor, struct error *error)
@@ -252,38 +242,29 @@ static enum error_code read_params(struct slice params, struct cursor *cursor, s
     };
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
         if (!mp_map_get(map, rows[i].key, &value)) continue;
-        struct mp_reader at = mp_reader_of(value);
-        if (!mp_read_u64(&at, rows[i].number))
+        if (!mp_get_u64(map, rows[i].key, rows[i].number))
             return error_set(error, ERROR_BAD_REQUEST, "`%s` is a whole number from 0", rows[i].key);
         if (*rows[i].number > rows[i].max) *rows[i].number = rows[i].max;
     }
     if (cursor->max == 0) cursor->max = 1;
-    if (mp_map_get(map, "types", &value) && !read_types(mp_reader_of(value), &cursor->types, error))
-        return ERROR_BAD_REQUEST;
-    return ERROR_OK;
+    return read_types(map, &cursor->types, error);
 }
 
-/* Reads "BOOT_ID.NUMBER", as serve_stream writes it. */
-static bool read_last_id(struct slice id, struct cursor *cursor)
-{
-    const uint8_t *dot = memchr(id.data, '.', id.size);
-    size_t size = dot != NULL ? (size_t)(dot - id.data) : 0;
-    return dot != NULL && options_number(slice_of(id.data, size), &cursor->boot_id) &&
-           options_number(slice_of(dot + 1, id.size - size - 1), &cursor->after);
-}
-
-static enum error_code read_query(struct slice query, struct slice last_id, struct cursor *cursor, struct error *error)
+/* Reads the query string, and the header Last-Event-ID: "BOOT_ID.NUMBER", as serve_stream writes it. */
+static enum error_code read_http(const struct http_request *http, struct cursor *cursor, struct error *error)
 {
     struct buffer parameters = {0};
-    struct slice value;
-    enum error_code code = options_read_query(query, NULL, &parameters, error);
-    if (code == ERROR_OK && mp_get_string(buffer_slice(&parameters), "types", &value))
-        code = set_types(value, &cursor->types, error);
-    bool valid = !mp_get_string(buffer_slice(&parameters), "after", &value) || options_number(value, &cursor->after);
-    if (code == ERROR_OK && (!valid || options_find_unknown(buffer_slice(&parameters), "types, after", &value)))
-        code = error_set(error, ERROR_BAD_REQUEST, "an event stream takes ?types=A,B and ?after=NUMBER");
+    struct slice value, id;
+    enum error_code code = options_read_query(http->query, NULL, &parameters, error);
+    const struct slice map = buffer_slice(&parameters);
+    if (code == ERROR_OK) code = options_check_names(map, "types, after", error);
+    if (code == ERROR_OK) code = read_types(map, &cursor->types, error);
+    if (code == ERROR_OK && mp_get_string(map, "after", &value) && !options_number(value, &cursor->after))
+        code = error_set(error, ERROR_BAD_REQUEST, "`after` is a whole number from 0");
     buffer_deinit(&parameters);
-    if (code != ERROR_OK || last_id.size == 0 || read_last_id(last_id, cursor)) return code;
+    if (code == ERROR_OK) code = http_single_header(http, "last-event-id", &id, error);
+    if (code != ERROR_OK || id.size == 0) return code;
+    if (options_number(slice_split(&id, '.'), &cursor->boot_id) && options_number(id, &cursor->after)) return ERROR_OK;
     return error_set(error, ERROR_BAD_REQUEST, "Last-Event-ID is the id of an event of this stream");
 }
 
@@ -296,7 +277,7 @@ static struct subscriber *subscribe(struct connection *connection, struct cursor
     struct server *server = connection->server;
     struct events *events = &server->events;
     if (events->subscriber_count == SUBSCRIBERS_MAX) {
-        error_set(error, ERROR_OVERLOADED, "this node has %d listeners to its events and accepts no more",
+        error_set(error, ERROR_OVERLOADED, "this node has %d subscribers to its events and accepts no more",
                   SUBSCRIBERS_MAX);
         return NULL;
     }
@@ -304,11 +285,9 @@ static struct subscriber *subscribe(struct connection *connection, struct cursor
     bool restarted = cursor.after > events->newest || (cursor.boot_id != 0 && cursor.boot_id != events->boot_id);
     if (restarted) cursor.after = 0;
     struct subscriber *subscriber = memory_alloc(sizeof *subscriber);
-    *subscriber =
-        (struct subscriber){events->subscribers, &events->subscribers, connection, cursor, .restarted = restarted};
+    *subscriber = (struct subscriber){.connection = connection, .cursor = cursor, .restarted = restarted};
     subscriber->due_ms = net_turn_ms(server->net) + cursor.wait_ms;
-    if (subscriber->next != NULL) subscriber->next->back = &subscriber->next;
-    events->subscribers = subscriber;
+    LIST_INSERT_HEAD(&events->subscribers, subscriber, link);
     events->subscriber_count++;
     events_wake(server);
     return subscriber;
@@ -318,20 +297,11 @@ enum error_code subscribers_poll(struct connection *connection, uint64_t id, str
 {
     struct cursor cursor = {.after = UINT64_MAX, .types = UINT64_MAX, .max = POLL_EVENTS_MAX};
     if (read_params(params, &cursor, error) != ERROR_OK) return error->code;
-    if (connection->ended) cursor.wait_ms = 0;
     struct subscriber *subscriber = subscribe(connection, cursor, error);
     if (subscriber == NULL) return error->code;
     const struct pending pending = {poll_answered, subscriber, id, .cancel = subscriber_free};
     subscriber->request_id = pending_add(connection->server, &connection->pending, pending);
     return ERROR_OK;
-}
-
-void subscribers_end_waits(const struct connection *connection)
-{
-    for (struct subscriber *at = connection->server->events.subscribers; at != NULL; at = at->next) {
-        if (at->connection == connection) at->due_ms = 0;
-    }
-    events_wake(connection->server);
 }
 
 static void wanted(void *subscriber)
@@ -343,10 +313,7 @@ enum error_code subscribers_stream(struct web_connection *connection, const stru
                                    struct error *error)
 {
     struct cursor cursor = {.after = UINT64_MAX, .types = UINT64_MAX, .wait_ms = HEARTBEAT_MS};
-    struct slice last_id;
-    if (http_single_header(http, "last-event-id", &last_id, error) != ERROR_OK ||
-        read_query(http->query, last_id, &cursor, error) != ERROR_OK)
-        return error->code;
+    if (read_http(http, &cursor, error) != ERROR_OK) return error->code;
     struct subscriber *subscriber = subscribe(&connection->base, cursor, error);
     if (subscriber == NULL) return error->code;
     connection->source = (struct web_source){wanted, subscriber_free, subscriber};

@@ -14,7 +14,7 @@
 #define UNFINISHED "the handler did not finish, but commands that it has sent may have been done: "
 
 struct job {
-    struct job *next, **back; /* back: the pointer that leads here */
+    TAILQ_ENTRY(job) link;
     struct jobs *list;
     struct workers *pool;
     struct web_connection *connection;
@@ -30,16 +30,13 @@ struct job {
 static void job_list(struct job *job, struct jobs *list)
 {
     job->list = list;
-    job->next = NULL;
-    job->back = list->count++ > 0 ? list->end : &list->first;
-    *job->back = job;
-    list->end = &job->next;
+    TAILQ_INSERT_TAIL(&list->all, job, link);
+    list->count++;
 }
 
 static void job_unlist(struct job *job)
 {
-    *job->back = job->next;
-    *(job->next != NULL ? &job->next->back : &job->list->end) = job->back;
+    TAILQ_REMOVE(&job->list->all, job, link);
     job->list->count--;
 }
 
@@ -100,14 +97,14 @@ void dispatch_fail(struct worker *worker, uint64_t exchange)
 
 void dispatch_fail_all(struct worker *worker)
 {
-    while (worker->jobs.first != NULL) job_fail(worker, worker->jobs.first);
+    while (worker->jobs.count > 0) job_fail(worker, TAILQ_FIRST(&worker->jobs.all));
 }
 
 void dispatch_recall(struct worker *worker)
 {
     uint64_t begun = atomic_fetch_or(&worker->page->begun, LINK_CLOSED) & ~LINK_CLOSED;
-    for (struct job *job = worker->jobs.first, *next; job != NULL; job = next) {
-        next = job->next;
+    for (struct job *job = TAILQ_FIRST(&worker->jobs.all), *next; job != NULL; job = next) {
+        next = TAILQ_NEXT(job, link);
         if (job->number <= begun) continue;
         job_unlist(job);
         job_list(job, &worker->pool->waiting);
@@ -117,8 +114,8 @@ void dispatch_recall(struct worker *worker)
 void dispatch_waiting(struct workers *pool, enum error_code refusal, const char *message)
 {
     struct link_request request;
-    for (size_t left = pool->waiting.count; left > 0 && pool->waiting.first != NULL; left--) {
-        struct job *job = pool->waiting.first;
+    for (size_t left = pool->waiting.count; left > 0 && pool->waiting.count > 0; left--) {
+        struct job *job = TAILQ_FIRST(&pool->waiting.all);
         job_detach(job);
         link_read_request(slice_of(job->request, job->size), &request);
         if (refusal != ERROR_OK)

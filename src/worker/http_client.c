@@ -3,6 +3,7 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "net/net.h"
 #include "protocol/http/json.h"
 
 #ifdef MOONCLAVE_WITHOUT_CURL /* `make static`: see the Makefile */
@@ -34,7 +35,7 @@ struct received {
 };
 
 struct transfer {
-    struct transfer *next, **back; /* back: the pointer that leads here */
+    LIST_ENTRY(transfer) link;
     uint64_t request_id;
     CURL *easy;
     struct curl_slist *headers;
@@ -47,7 +48,7 @@ struct transfer {
 static struct {
     uv_timer_t timer;
     CURLM *multi;
-    struct transfer *transfers;
+    LIST_HEAD(, transfer) transfers;
     struct buffer text;
     fetch_done *done;
 } client;
@@ -56,8 +57,7 @@ static struct {
 
 static void transfer_free(struct transfer *transfer)
 {
-    *transfer->back = transfer->next;
-    if (transfer->next != NULL) transfer->next->back = transfer->back;
+    LIST_REMOVE(transfer, link);
     curl_multi_remove_handle(client.multi, transfer->easy);
     curl_easy_cleanup(transfer->easy);
     curl_slist_free_all(transfer->headers);
@@ -69,8 +69,8 @@ static void transfer_free(struct transfer *transfer)
 
 void fetch_cancel(uint64_t request_id)
 {
-    struct transfer *transfer = client.transfers;
-    while (transfer != NULL && transfer->request_id != request_id) transfer = transfer->next;
+    struct transfer *transfer = LIST_FIRST(&client.transfers);
+    while (transfer != NULL && transfer->request_id != request_id) transfer = LIST_NEXT(transfer, link);
     if (transfer != NULL) transfer_free(transfer);
 }
 
@@ -126,17 +126,12 @@ static void on_timer(uv_timer_t *timer)
     act(CURL_SOCKET_TIMEOUT, 0);
 }
 
-static void on_closed(uv_handle_t *poll)
-{
-    memory_free(poll);
-}
-
 static int watch_socket(CURL *easy, curl_socket_t fd, int what, void *context, void *assigned)
 {
     (void)easy, (void)context;
     uv_poll_t *poll = assigned;
     if (what == CURL_POLL_REMOVE) {
-        if (poll != NULL) uv_close((uv_handle_t *)poll, on_closed);
+        if (poll != NULL) uv_close((uv_handle_t *)poll, net_free_data);
         return 0;
     }
     if (poll == NULL) {
@@ -145,6 +140,7 @@ static int watch_socket(CURL *easy, curl_socket_t fd, int what, void *context, v
             memory_free(poll);
             return 0; /* this transfer times out; an error would end all of them */
         }
+        poll->data = poll;
         curl_multi_assign(client.multi, fd, poll);
     }
     uv_poll_start(poll, (what & CURL_POLL_IN ? UV_READABLE : 0) | (what & CURL_POLL_OUT ? UV_WRITABLE : 0), on_socket);
@@ -244,10 +240,8 @@ enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_
     client.done = done;
     struct transfer *transfer = memory_alloc(sizeof *transfer);
     struct slice json;
-    *transfer = (struct transfer){.next = client.transfers, .back = &client.transfers, .request_id = request_id};
-    if (transfer->next != NULL) transfer->next->back = &transfer->next;
-    client.transfers = transfer;
-    transfer->easy = curl_easy_init();
+    *transfer = (struct transfer){.request_id = request_id, .easy = curl_easy_init()};
+    LIST_INSERT_HEAD(&client.transfers, transfer, link);
     if (!mp_map_get(options, "json", &json) || json_from_value(json, &transfer->sent, error) == ERROR_OK) {
         set_request(transfer, options);
         set_response(transfer, options);

@@ -10,7 +10,7 @@
 
 /* A list of HTTP requests for handlers, oldest first. */
 struct jobs {
-    struct job *first, **end;
+    TAILQ_HEAD(, job) all;
     size_t count;
     struct worker *worker; /* null: the jobs wait for a worker */
 };
@@ -79,7 +79,7 @@ void worker_kill(struct worker *worker);
 /* Returns true if the process has ended, and logs the signal of a crash. Does not wait. */
 bool worker_reap(const struct worker *worker);
 
-/* ---- tasks.c: the last three do nothing, and return false, unless that worker has the tasks ---- */
+/* ---- tasks.c: a function that takes a worker does nothing, and returns false, unless the worker has the tasks ---- */
 
 /* Runs the tasks in `term`, or cancels them if it is 0. They start in `candidate`, which may be null. */
 void tasks_set_term(struct workers *pool, uint64_t term, struct worker *candidate);
@@ -97,11 +97,11 @@ void dispatch_serve(void *pool, struct web_connection *connection, const struct 
 void dispatch_waiting(struct workers *pool, enum error_code refusal, const char *message);
 /* Stops the worker from beginning more jobs, and lets those that it has not begun wait for another worker. */
 void dispatch_recall(struct worker *worker);
-/* These two answer jobs with an error that names the worker's fault. An unknown `exchange` is ignored. */
-void dispatch_fail(struct worker *worker, uint64_t exchange);
-void dispatch_fail_all(struct worker *worker);
-/* These two take a worker's LINK_RESPOND, and its LINK_SUBMIT or LINK_RELAY. False: the message is not valid. */
+void dispatch_fail(struct worker *worker, uint64_t exchange); /* answers that job, if any, with the worker's fault */
+void dispatch_fail_all(struct worker *worker);                /* answers all jobs of the worker with its fault */
+/* Takes a worker's LINK_RESPOND. Returns false if the message is not valid. */
 bool dispatch_response(struct worker *worker, uint64_t exchange, struct slice body);
+/* Takes a worker's LINK_SUBMIT or LINK_RELAY. Returns false if the message is not valid. */
 bool dispatch_request(struct worker *worker, const struct link_head *head, struct slice body);
 
 #endif

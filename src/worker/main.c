@@ -23,7 +23,7 @@
 #include <unistd.h>
 
 #define READ_BYTES                (256 * 1024)
-#define GATHER_US                 1000 /* in a longer turn, the node gets the first messages meanwhile */
+#define GATHER_US                 1000 /* messages for the node are collected for at most this long */
 #define BUCKETS                   4093 /* of the hash table of sleepers */
 #define SET_ON_PAGE(field, value) atomic_store_explicit(&self.page->field, value, memory_order_relaxed)
 
@@ -154,11 +154,17 @@ static bool end_sleep(uint64_t request_id)
     return false;
 }
 
+/* Resumes the handler or task that waits for this request id. */
+static void resume(uint64_t request_id, const struct reply *reply)
+{
+    note_progress();
+    api_reply(self.api, request_id, reply);
+}
+
 static void wake(uv_timer_t *timer)
 {
     const struct sleeper *sleeper = timer->data;
-    note_progress();
-    api_reply(self.api, sleeper->request_id, &(struct reply){.body = slice_text("\xc0")});
+    resume(sleeper->request_id, &(struct reply){.body = slice_text("\xc0")});
     end_sleep(sleeper->request_id);
 }
 
@@ -176,16 +182,10 @@ static void sleep_for(void *context, uint64_t request_id, uint64_t ms)
     uv_timer_start(&sleeper->timer, wake, behind_ms + ms + 1, 0);
 }
 
-static void fetched(uint64_t request_id, const struct reply *reply)
-{
-    note_progress();
-    api_reply(self.api, request_id, reply);
-}
-
 static enum error_code fetch(void *context, uint64_t request_id, struct slice options, struct error *error)
 {
     (void)context;
-    return fetch_start(&self.loop, fetched, request_id, options, error);
+    return fetch_start(&self.loop, resume, request_id, options, error);
 }
 
 static void forget(void *context, uint64_t request_id)
@@ -291,10 +291,11 @@ static void serve(const struct link_head *head, struct slice body)
 {
     struct link_request request;
     uint64_t begun = self.page->begun & ~LINK_CLOSED;
-    if (!atomic_compare_exchange_strong(&self.page->begun, &begun, begun + 1)) return; /* another worker gets it */
+    if (!atomic_compare_exchange_strong(&self.page->begun, &begun, begun + 1))
+        return; /* the node has recalled the job */
     link_read_request(body, &request);
     if (!api_serve(self.api, head->exchange, &request.http, head->number, &(bool){false}))
-        respond(NULL, head->exchange, &(struct http_response){.status = 404}); /* its routes differ by process */
+        respond(NULL, head->exchange, &(struct http_response){.status = 404}); /* api.lua made other routes here */
 }
 
 static void stop(void)

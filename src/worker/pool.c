@@ -254,7 +254,7 @@ static struct worker *start(struct workers *pool, const struct buffer *load)
         memory_free(worker);
         return NULL;
     }
-    worker->jobs.worker = worker;
+    worker->jobs = (struct jobs){TAILQ_HEAD_INITIALIZER(worker->jobs.all), .worker = worker};
     net_stream_bind(worker->stream, &events, worker);
     worker_send(worker, (struct link_head){.type = LINK_LOAD}, buffer_slice(load), NOTHING);
     while (*last != NULL) last = &(*last)->next;
@@ -379,6 +379,7 @@ struct workers *workers_new(const struct workers_options *options)
     struct workers *pool = memory_alloc(sizeof *pool);
     *pool = (struct workers){*options, options->net, options->server, options->settings,
                              .app = server_app(options->server)};
+    TAILQ_INIT(&pool->waiting.all);
     pool->maintain = (struct deferred){.run = maintain, .context = pool};
     uv_timer_init(options->loop, &pool->tick);
     uv_timer_init(options->loop, &pool->pause);

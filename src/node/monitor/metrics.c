@@ -221,7 +221,7 @@ void metrics_write_io(struct node *node, struct mp_map *status, struct buffer *o
         struct row row;  /* without a name: only there */
     } rows[] = {
         {"accepts_failed", {"net_accept_failures_total", "connections that could not be accepted", net.accepts_failed}},
-        {"clients", {"clients", "connections of clients", server_clients(node->server)}},
+        {"clients", {"clients", "connections of clients", server->clients}},
         {"disk_batches", {.value = disk.batches}},
         {"disk_bytes", {"disk_written_bytes_total", "bytes of log entries written", disk.store.bytes}},
         {"disk_checkpoints", {"disk_checkpoints_total", "checkpoints of SQLite's WAL", disk.store.checkpoints}},
@@ -299,7 +299,7 @@ static void write_series(struct node *node, struct buffer *out)
     family(out, "events_total", "events by type");
     for (int i = 0; i < EVENT_TYPES; i++) {
         snprintf(label, sizeof label, "type=\"%s\"", event_name((enum event_type)i));
-        sample(out, "events_total", "", label, events_count(node->server, (enum event_type)i));
+        sample(out, "events_total", "", label, metrics->events[i]);
     }
     family(out, "http_responses_total", "HTTP responses by the class of their status");
     for (int i = 1; i <= 5; i++) {

@@ -124,7 +124,7 @@ static void accepted(void *context, struct net_stream *stream)
     struct node *node = context;
     struct listeners *listeners = node->listeners;
     if (listeners->waiting >= WAITING_MIN &&
-        server_clients(node->server) + listeners->waiting >= server_clients_max(node->server))
+        server_metrics(node->server)->clients + listeners->waiting >= server_clients_max(node->server))
         close_oldest(listeners);
     else
         shed_connection(node);

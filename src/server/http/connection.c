@@ -63,8 +63,8 @@ static void sweep(uv_timer_t *timer)
 {
     struct server *server = timer->data;
     bool any = false;
-    for (struct connection *at = server->connections.newest, *next; at != NULL; at = next) {
-        next = at->next;
+    for (struct connection *at = LIST_FIRST(&server->connections.all), *next; at != NULL; at = next) {
+        next = LIST_NEXT(at, link);
         if (at->type != &web_type) continue;
         any = true;
         if (is_overdue((struct web_connection *)at, net_turn_ms(server->net))) web_close(at);

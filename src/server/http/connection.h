@@ -25,9 +25,9 @@ struct web_connection {
     bool pumping;             /* input is being served, so the connection must not be freed yet */
     struct web_source source; /* zero unless the answer comes in pieces */
     uint64_t quiet_since_ms;  /* no whole request has come since then */
-    uint64_t began_us;        /* these two are for the metrics of the current request */
-    enum metrics_route route;
-    const char *origin; /* of the web page that asks and may read the answer; null: none */
+    uint64_t began_us;        /* when the current request was complete */
+    enum metrics_route route; /* under which the metrics count that request */
+    const char *origin;       /* of the web page that asks and may read the answer; null: none */
 };
 
 /* ---- connection.c ---- */

@@ -94,9 +94,8 @@ static enum error_code check_wait(const struct fsm *fsm, struct slice arguments,
     struct slice name, declared, value;
     char text[NAME_MAX_BYTES + 1];
     if (!mp_map_get(arguments, "wait", &value) || !mp_read_array(&reader, &(uint32_t){0}) ||
-        !mp_read_string(&reader, &name) || !fsm_has_query(fsm, name))
+        !mp_read_string(&reader, &name) || !fsm_has_query(fsm, name) || !slice_to_text(name, text, sizeof text))
         return ERROR_OK;
-    snprintf(text, sizeof text, "%.*s", (int)name.size, (const char *)name.data);
     if (mp_map_get(fsm_types(fsm), text, &declared) && mp_map_get(declared, "wait", &value)) return ERROR_OK;
     return error_set(error, ERROR_BAD_REQUEST,
                      "wait is a time with a unit, as in 500ms, 30s or 5m, and is not used "

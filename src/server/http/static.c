@@ -13,7 +13,8 @@
 #define FILE_MAX 64
 #define HTML     "text/html; charset=utf-8"
 
-/* The first row that begins the path counts. A route of the app with at least `literals` fixed segments wins. */
+/* A request belongs to the first row whose path it begins with.
+ * A route of the app with at least `literals` fixed segments wins. */
 static const struct site {
     const char *path, *folder;
     size_t literals;
@@ -51,13 +52,6 @@ static void send_text(struct web_connection *connection, const char *type, struc
 
 /* ---- topics of the guide ---- */
 
-static struct topic *find_topic(const char *name)
-{
-    struct topic *topic = topics;
-    while (topic != NULL && strcmp(topic->name, name) != 0) topic = topic->next;
-    return topic;
-}
-
 static void make(uv_work_t *work)
 {
     struct topic *topic = work->data;
@@ -71,25 +65,22 @@ static void make(uv_work_t *work)
     buffer_deinit(&options);
 }
 
-static void send_made(struct web_connection *connection, const struct topic *topic)
+static void send_html(const struct pending *reader, const struct reply *reply)
 {
-    if (topic->error.code == ERROR_OK)
-        send_text(connection, HTML, buffer_slice(&topic->html));
+    if (reply->code == ERROR_OK)
+        send_text(reader->owner, HTML, reply->body);
     else
-        web_fail(connection, ERROR_INTERNAL, topic->error.text);
+        web_reply(reader->owner, reply);
 }
 
-static void made(uv_work_t *work, int status)
+static void answer_readers(uv_work_t *work, int status)
 {
     (void)status;
     struct topic *topic = work->data;
-    for (uint64_t at = 0, request_id; at < topic->readers.size; at += sizeof request_id) {
-        memcpy(&request_id, topic->readers.data + at, sizeof request_id);
-        const struct pending *reader = pending_find(topic->server, request_id);
-        if (reader == NULL) continue; /* the client has left */
-        struct web_connection *connection = reader->owner;
-        pending_remove(topic->server, request_id);
-        send_made(connection, topic);
+    struct reply reply = {ERROR_OK, buffer_slice(&topic->html)};
+    for (uint64_t at = 0; at < topic->readers.size; at += sizeof(uint64_t)) {
+        if (topic->error.code != ERROR_OK) reply = *server_error(topic->server, ERROR_INTERNAL, topic->error.text);
+        pending_reply(topic->server, get_u64(topic->readers.data + at), &reply);
     }
     buffer_deinit(&topic->readers);
 }
@@ -97,20 +88,20 @@ static void made(uv_work_t *work, int status)
 /* All readers of a topic share one job, so that anonymous clients cannot fill the pool. */
 static void send_topic(struct web_connection *connection, const char *name)
 {
-    struct topic *topic = find_topic(name);
+    struct topic *topic = topics;
+    while (topic != NULL && strcmp(topic->name, name) != 0) topic = topic->next;
+    bool is_made = topic != NULL && topic->readers.size == 0;
     if (topic == NULL) {
-        topic = memory_zero(1, sizeof *topic);
-        topic->work.data = topic;
+        topic = memory_alloc(sizeof *topic);
+        *topic = (struct topic){.work.data = topic, .server = connection->base.server, .next = topics};
         snprintf(topic->name, sizeof topic->name, "%s", name);
-        topic->next = topics;
         topics = topic;
-        topic->server = connection->base.server;
-        uv_queue_work(topic->server->options.loop, &topic->work, make, made);
-    } else if (topic->readers.size == 0) {
-        send_made(connection, topic);
-        return;
+        uv_queue_work(topic->server->options.loop, &topic->work, make, answer_readers);
     }
-    buffer_append(&topic->readers, &(uint64_t){web_wait(connection)}, sizeof(uint64_t));
+    uint8_t request_id[sizeof(uint64_t)];
+    put_u64(request_id, web_hold(connection, (struct pending){send_html, .owner = connection}));
+    buffer_append(&topic->readers, request_id, sizeof request_id);
+    if (is_made) answer_readers(&topic->work, 0);
 }
 
 /* ---- paths ---- */

@@ -153,10 +153,9 @@ static void blocked_query_answered(struct redis_client *client, struct reply rep
 {
     struct redis_wait *wait = client->wait;
     uint64_t now_ms = net_turn_ms(client->redis->server->net);
-    struct slice tag, result;
+    struct slice result;
     bool ready = false;
-    if (reply.code == ERROR_OK && mp_get_string(reply.body, "tag", &tag))
-        snprintf(wait->tag, sizeof wait->tag, "%.*s", (int)tag.size, (const char *)tag.data);
+    if (reply.code == ERROR_OK) (void)mp_get_text(reply.body, "tag", wait->tag, sizeof wait->tag);
     if (reply.code == ERROR_OK && mp_map_get(reply.body, "result", &result)) {
         struct mp_reader replies = batch_replies(result);
         ready = batch_next_reply(&replies, &reply) && *reply.body.data != 0xc0 && *reply.body.data != 0xc2;
@@ -190,7 +189,7 @@ static void wait_answered(const struct pending *pending, const struct reply *rep
     connection_wake(client);
 }
 
-/* Submits the live query of the wait. It may be stale, which can only cause an attempt too many. */
+/* Submits the live query of the wait. A stale result does no harm: at worst the command is sent once more. */
 static void submit_wait(struct redis_client *client)
 {
     struct server *server = client->redis->server;
@@ -303,7 +302,7 @@ static bool read_commands(struct redis_client *client)
             call.count = redis->command.count;
             redis_serve(&call);
             if (call.again) break;
-            if (client->announced != 0) remote_hold(client);
+            if (client->announced != 0) LIST_INSERT_HEAD(&redis->held, client, held_link);
             client->awaited = AWAIT_NONE;
             redis->server->metrics.redis_commands++;
         }
@@ -326,7 +325,8 @@ static void close_client(void *context)
     connection_deinit(&client->base);
     client->redis->clients--;
     end_wait(client);
-    remote_forget(client);
+    if (client->announced != 0) LIST_REMOVE(client, held_link);
+    buffer_deinit(&client->held);
     redis_forget(client);
     if (client->stage != REDIS_QUEUED) free_client(client);
 }
@@ -365,13 +365,6 @@ static void pump(void *context)
 
 /* ---- connections ---- */
 
-static void ended(void *context)
-{
-    struct redis_client *client = context;
-    client->base.ended = true;
-    pump(client);
-}
-
 static bool is_busy(const void *context)
 {
     const struct redis_client *client = context;
@@ -382,7 +375,7 @@ void redis_accept(struct server *server, struct net_stream *stream)
 {
     static const struct connection_type type = {
         .size = sizeof(struct redis_client),
-        .events = {pump, ended, connection_wake, connection_broken},
+        .events = {pump, connection_ended, connection_wake, connection_broken},
         .uses_certificate = true,
         .anonymous_bytes_max = REDIS_ANONYMOUS_BYTES_MAX,
         .is_busy = is_busy,

@@ -44,7 +44,9 @@ void info_client(struct redis_call *call)
         resp_status(&call->out, "OK");
     } else if ((all || redis_is(what, "INFO")) && bare) {
         struct buffer text = {0};
-        for (const struct connection *at = client->redis->server->connections.newest; at != NULL; at = at->next) {
+        const struct connection *at;
+        LIST_FOREACH(at, &client->redis->server->connections.all, link)
+        {
             if (at->type == client->base.type && (all ? may_see(client, at) : at == &client->base))
                 describe_client((const struct redis_client *)at, &text);
         }

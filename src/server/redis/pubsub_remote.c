@@ -41,7 +41,6 @@ struct redis_remote {
     struct peer *only; /* `changes` is a part of the whole list, for this peer; null: it is for all */
     struct buffer changes;
     uint64_t sequence, last_number;
-    struct redis_client *held; /* linked by next_held */
     struct deferred deferred;
     uv_timer_t timer;
 };
@@ -80,32 +79,15 @@ static uint64_t acknowledged_up_to(const struct redis_remote *remote)
 static void release_clients(struct redis_remote *remote)
 {
     uint64_t sequence = acknowledged_up_to(remote);
-    for (struct redis_client **at = &remote->held, *client; (client = *at) != NULL;) {
-        if (client->announced > sequence) {
-            at = &client->next_held;
-            continue;
-        }
-        *at = client->next_held;
+    for (struct redis_client *client = LIST_FIRST(&remote->redis->held), *next; client != NULL; client = next) {
+        next = LIST_NEXT(client, held_link);
+        if (client->announced > sequence) continue;
+        LIST_REMOVE(client, held_link);
         client->announced = 0;
         buffer_append_slice(net_stream_output(client->base.stream), buffer_slice(&client->held));
         buffer_deinit(&client->held);
         connection_wake(client);
     }
-}
-
-void remote_hold(struct redis_client *client)
-{
-    client->next_held = client->redis->remote->held;
-    client->redis->remote->held = client;
-}
-
-void remote_forget(struct redis_client *client)
-{
-    if (client->announced == 0) return;
-    struct redis_client **at = &client->redis->remote->held;
-    while (*at != client) at = &(*at)->next_held;
-    *at = client->next_held;
-    buffer_deinit(&client->held);
 }
 
 /* ---- sending ---- */
@@ -262,7 +244,7 @@ void remote_open(struct redis *redis)
 void remote_close(struct redis *redis)
 {
     struct redis_remote *remote = redis->remote;
-    assert(remote->held == NULL);
+    assert(LIST_EMPTY(&redis->held));
     for (struct peer *peer; (peer = remote->peers) != NULL; memory_free(peer)) {
         remote->peers = peer->next;
         forget_list(remote, peer);

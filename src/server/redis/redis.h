@@ -93,8 +93,8 @@ struct redis_client {
     struct redis_list watched;
     size_t subscriptions, subscribed_bytes;
     uint64_t announced; /* the frame with its last change of a subscription, until the other nodes have it; or 0 */
-    struct buffer held; /* the output that waits for them */
-    struct redis_client *next_held;
+    struct buffer held; /* the output that waits for the other nodes */
+    LIST_ENTRY(redis_client) held_link; /* in redis->held, while `announced` is not 0 */
 };
 
 enum redis_lane { LANE_WRITE, LANE_READ, LANE_STALE, LANES };
@@ -109,6 +109,7 @@ struct redis {
     uint64_t last_id, clients, blocked; /* blocked: clients whose command waits */
     struct redis_batches *batches;
     struct redis_remote *remote;
+    LIST_HEAD(, redis_client) held; /* clients whose output waits for the other nodes; pubsub_remote.c wakes them */
     struct subscription **subscriptions; /* of all nodes, in order */
     size_t subscription_count, subscription_capacity;
     struct fsm_subscriber subscriber;
@@ -213,8 +214,5 @@ void remote_open(struct redis *redis);
 void remote_close(struct redis *redis);
 /* Tells the other nodes about a change of a subscription. Returns the number for client->announced. */
 uint64_t remote_announce(struct redis *redis, bool added, bool pattern, struct slice name);
-/* Lets the client wait until the other nodes have client->announced; then sends client->held, and wakes it. */
-void remote_hold(struct redis_client *client);
-void remote_forget(struct redis_client *client); /* it is being closed */
 
 #endif
