@@ -31,7 +31,7 @@ bool auth_prefers(const struct server *server, const struct credential *credenti
 /* Who the client of a connection is. */
 struct principal {
     struct access access;
-    struct credential credential; /* what proved it; its identity is empty if there is none */
+    struct credential credential; /* with which the client has authenticated; its identity is empty if none */
     uint64_t invalid_since_ms;    /* when the credential became invalid; 0: it is valid, or there is none */
     bool local;                   /* the client uses the unix socket, and has full access */
 };

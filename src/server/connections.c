@@ -31,8 +31,7 @@ size_t server_clients_max(const struct server *server)
 static struct connection *longest_idle(const struct server *server, bool reserved, bool only_anonymous)
 {
     struct connection *longest = NULL, *at;
-    LIST_FOREACH(at, &server->connections.all, link)
-    {
+    LIST_FOREACH (at, &server->connections.all, link) {
         if (at->reserved != reserved || (only_anonymous && !connection_is_anonymous(at)) || at->type->is_busy(at))
             continue;
         if (longest == NULL || net_stream_active_ms(at->stream) < net_stream_active_ms(longest->stream)) longest = at;
@@ -198,7 +197,7 @@ enum error_code connection_may_name(const struct connection *connection, struct 
 {
     const struct server_app *app = &connection->server->app;
     if (connection->principal.access.role >= ROLE_ADMIN) return ERROR_OK; /* no app can require a higher role */
-    /* A batch can call any name. */
+    /* A batch can call any name, so it needs the highest role. */
     if (slice_equal(name, slice_text(BATCH_NAME))) return check_role(connection, ROLE_ADMIN, name, error);
     if (app->api_loading || app->load_due)
         return error_set(error, ERROR_UNAVAILABLE,
@@ -219,7 +218,8 @@ enum error_code connection_may_call(const struct connection *connection, const s
     bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED || request->kind == REQUEST_QUERY;
     if (!called || !mp_read_array(&reader, &(uint32_t){0}) || !mp_read_string(&reader, &name)) return ERROR_OK;
     if (connection_may_name(connection, name, error) != ERROR_OK) return error->code;
-    /* Only the Redis port tells a command which names its client may not call. */
+    /* A command that runs other commands must be told which of them its client may not call. Only the Redis port
+     * does that. */
     enum role highest = outline_access_max(connection->server->app.outline);
     if (access->role >= highest || !fsm_dispatches(connection->server->fsm, name)) return ERROR_OK;
     audit(connection, EVENT_DENIED, access->name, name);

@@ -18,12 +18,12 @@
 
 #define COMMENT_MS   50000 /* many proxies close a stream that is quiet for a minute */
 #define WITHHELD_MS  50    /* between checks whether api.lua is loaded */
-#define FAILURES_MAX 3     /* in a row; then the stream ends, so that the client can try another node */
+#define FAILURES_MAX 3     /* after so many in a row the stream ends, so that the client can try another node */
 
 struct live_query {
     struct connection *connection;
     uint64_t id;          /* of the RPC message */
-    struct request query; /* its body is after the struct */
+    struct request query; /* the bytes of its body follow this struct */
     struct live_options how;
     struct deferred deferred;
     uint64_t asked_ms, request_id; /* request_id 0: no request is pending */
@@ -102,14 +102,6 @@ void live_write_json(struct buffer *out, const char *before, struct slice value)
     buffer_append_text(out, "\n\n");
 }
 
-static void send_json(struct web_connection *connection, const char *before, struct slice value)
-{
-    struct buffer text = {0};
-    live_write_json(&text, before, value);
-    web_write(connection, buffer_slice(&text), false);
-    buffer_deinit(&text);
-}
-
 /* All streams of a query get the same reply in a row, so its text is made once. */
 static void stream_result(struct live_query *live, struct slice reply)
 {
@@ -138,10 +130,11 @@ static void stream_result(struct live_query *live, struct slice reply)
 static void stream_failure(struct live_query *live, const struct reply *reply)
 {
     const struct server *server = live->connection->server;
-    struct web_connection *connection = web_of(live);
+    struct net_stream *stream = live->connection->stream;
     bool waited = (reply->code == ERROR_UNAVAILABLE || reply->code == ERROR_TIMEOUT) && !server->stopping &&
                   net_turn_ms(server->net) > live->asked_ms;
-    send_json(connection, is_transient(reply->code) ? ": " : "event: failed\ndata: ", reply->body);
+    live_write_json(net_stream_output(stream), is_transient(reply->code) ? ": " : "event: failed\ndata: ", reply->body);
+    net_stream_want_drained(stream);
     if (!waited || ++live->failures == FAILURES_MAX) connection_finish(live->connection);
 }
 
@@ -165,7 +158,8 @@ void web_refuse(struct web_connection *connection, const struct http_request *ht
         return;
     }
     web_begin_events(connection);
-    send_json(connection, ": ", server_error(connection->base.server, code, message)->body);
+    live_write_json(net_stream_output(connection->base.stream), ": ",
+                    server_error(connection->base.server, code, message)->body);
     connection_finish(&connection->base);
 }
 

@@ -13,13 +13,13 @@ enum operation_does {
     OPERATION_REPORT,      /* answers at once with the row's `report` */
     OPERATION_BACKUP,      /* opens a backup */
     OPERATION_HISTORY,     /* opens the node's history, which is read like a backup */
-    OPERATION_BACKUP_READ, /* reads the next bytes of either */
+    OPERATION_BACKUP_READ, /* reads the next bytes of a backup or of the history */
     OPERATION_OVERVIEW,    /* the data of the node's web page */
     OPERATION_STATE,       /* one page of a table of the state */
     OPERATION_EVENTS,      /* subscribes to the node's events */
     OPERATION_OPENAPI,     /* describes the app's routes */
     OPERATION_EVAL,        /* runs Lua on the node */
-    OPERATION_CANCEL,      /* ends that Lua */
+    OPERATION_CANCEL,      /* ends the Lua that OPERATION_EVAL has started */
     OPERATION_AUTH,        /* identifies the client by a token */
     OPERATION_EXPECT,      /* names the cluster that the client expects */
 };
@@ -62,9 +62,8 @@ enum operation_access {
     ACCESS_OPERATORS, /* it is about the node or the cluster */
     ACCESS_LOCAL,     /* only clients of the unix socket */
 };
-/* For these two, null stands for a command, query or route of the app. */
-enum operation_access operation_access(const struct operation *operation);
-enum metrics_route operation_route(const struct operation *operation);
+enum operation_access operation_access(const struct operation *operation); /* accepts null: a request to the app */
+enum metrics_route operation_route(const struct operation *operation);     /* accepts null: a route of the app */
 enum metrics_route metrics_route_of(enum request_kind kind);
 
 /* Appends the report: one msgpack value, or text for the metrics. Returns false if HTTP is to answer 503. */

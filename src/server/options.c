@@ -53,19 +53,12 @@ static double number_of(struct slice value, bool in_url)
 /* Reads the options that every request has: `consistency` and `timeout`. */
 static enum error_code read_common(struct slice options, bool in_url, struct request *request, struct error *error)
 {
-    static const char *const names[] = {
-        [CONSISTENCY_LINEARIZABLE] = "linearizable",
-        [CONSISTENCY_LEASE] = "lease",
-        [CONSISTENCY_STALE] = "stale",
-    };
     struct slice value, name = {0};
-    if (mp_map_get(options, "consistency", &value)) {
-        (void)mp_get_string(options, "consistency", &name);
-        for (request->consistency = 0; !slice_equal(name, slice_text(names[request->consistency]));) {
-            if (request->consistency++ == CONSISTENCY_STALE)
-                return error_set(error, ERROR_BAD_REQUEST, "consistency is linearizable, lease or stale");
-        }
-    }
+    (void)mp_get_string(options, "consistency", &name);
+    if (mp_map_get(options, "consistency", &value) && !slice_is_listed(name, "linearizable, lease, stale"))
+        return error_set(error, ERROR_BAD_REQUEST, "consistency is linearizable, lease or stale");
+    if (slice_equal(name, slice_text("lease"))) request->consistency = CONSISTENCY_LEASE;
+    if (slice_equal(name, slice_text("stale"))) request->consistency = CONSISTENCY_STALE;
     if (!mp_map_get(options, "timeout", &value)) return ERROR_OK;
     double seconds = number_of(value, in_url);
     if (!(seconds > 0 && seconds <= SECONDS_MAX))
@@ -225,7 +218,9 @@ enum error_code options_read_params(struct slice params, struct slice *arguments
         return error_set(error, ERROR_BAD_REQUEST, "options are a map");
     const char *known = request->kind == REQUEST_LIVE ? "consistency, timeout, after, wait"
                                                       : "consistency, timeout, session, sequence, key";
-    if (options_check_names(options, known, error) || read_common(options, false, request, error)) return error->code;
+    if (options_check_names(options, known, error) != ERROR_OK ||
+        read_common(options, false, request, error) != ERROR_OK)
+        return error->code;
     if (request->kind == REQUEST_LIVE) return read_live(options, live, error);
     return request->kind == REQUEST_COMMAND ? read_once(options, request, error) : ERROR_OK;
 }

@@ -146,7 +146,7 @@ static void end_loading(struct server *server, bool failed)
     server->app.api_tried = true;
     server->app.api_failed = failed;
     struct connection *at;
-    LIST_FOREACH(at, &server->connections.all, link) connection_wake(at); /* its next request may wait for the roles */
+    LIST_FOREACH (at, &server->connections.all, link) connection_wake(at); /* its next request may wait for the roles */
 }
 
 void server_api_loaded(struct server *server, struct outline *outline)

@@ -87,7 +87,8 @@ struct server *server_new(const struct server_options *options, const struct ser
 void server_set_api(struct server *server, const struct server_api *api);
 /* Borrows the host, and reads the secret file and the certificate. USAGE: one of these files is not valid. */
 enum error_code server_start(struct server *server, struct host *host, struct error *error);
-/* Call it after each turn. `leader_commit` is the commit index in the last hello of a leader. */
+/* Notes when the node has caught up. Call it after each turn.
+ * `leader_commit` is the commit index in the last hello of a leader. */
 void server_turn(struct server *server, uint64_t leader_commit);
 /* From now on, the server refuses new connections, and closes each HTTP connection after its answer. */
 void server_stop(struct server *server);
@@ -126,15 +127,16 @@ struct server_app {
 const struct server_app *server_app(const struct server *server);
 /* The host has loaded an app. Copies both slices, and sets `load_due`. */
 void server_set_app(struct server *server, struct slice bundle, struct slice config);
-/* The node begins to load the app's scripts. One of the next two calls follows, unless another app comes first. */
+/* The node begins to load the app's scripts. server_api_loaded or server_api_failed follows, unless another
+ * app comes first. */
 void server_api_loading(struct server *server);
 void server_api_loaded(struct server *server, struct outline *outline); /* takes it; null: the app has no api.lua */
-void server_api_failed(struct server *server);
+void server_api_failed(struct server *server);                          /* api.lua does not load */
 
 /* ---- other nodes, which share the subscriptions of their Redis clients ---- */
 
-void server_peer_connected(struct server *server, const struct raft_id *id); /* a new connection takes frames */
-void server_peer_closed(struct server *server, const struct raft_id *id);    /* its last connection to us has ended */
+void server_peer_connected(struct server *server, const struct raft_id *id); /* frames can be sent to this node now */
+void server_peer_closed(struct server *server, const struct raft_id *id);    /* its last connection has ended */
 /* Takes a frame of the type SUBSCRIPTIONS or SUBSCRIPTIONS_ACK. */
 void server_peer_frame(struct server *server, const struct raft_id *from, const struct wire_frame *frame);
 

@@ -31,7 +31,7 @@ static const char *const private_keys[EVENT_TYPES] = {
 /* What a subscriber asks for, and how far it has read. */
 struct cursor {
     uint64_t after;   /* the number of the last event that it has; UINT64_MAX: it wants those from now on */
-    uint64_t boot_id; /* of the process that has given that number; 0: not known */
+    uint64_t boot_id; /* of the process that has numbered that event; 0: not known */
     uint64_t types;   /* a bit for each type that it wants */
     uint64_t wait_ms; /* until a poll is answered without events, or a stream gets its first heartbeat */
     uint64_t max;     /* events in the answer to a poll */
@@ -160,19 +160,6 @@ static void timer_fired(uv_timer_t *timer)
     events_wake(timer->data);
 }
 
-/* Sets the timer for the first heartbeat or end of a wait. */
-static void arm(struct events *events, uint64_t now_ms)
-{
-    uint64_t first_ms = UINT64_MAX;
-    for (const struct subscriber *at = LIST_FIRST(&events->subscribers); at != NULL; at = LIST_NEXT(at, link)) {
-        if (at->due_ms < first_ms) first_ms = at->due_ms;
-    }
-    if (first_ms == UINT64_MAX)
-        uv_timer_stop(&events->timer);
-    else
-        uv_timer_start(&events->timer, timer_fired, first_ms > now_ms ? first_ms - now_ms : 1, 0);
-}
-
 static void serve_all(void *context)
 {
     struct server *server = context;
@@ -191,7 +178,13 @@ static void serve_all(void *context)
         else
             connection_finish(at->connection);
     }
-    arm(&server->events, now_ms);
+    uint64_t first_ms = now_ms + WAIT_MS_MAX; /* of the next heartbeat or end of a wait */
+    const struct subscriber *waiting;
+    LIST_FOREACH (waiting, &server->events.subscribers, link) {
+        if (waiting->due_ms < first_ms) first_ms = waiting->due_ms;
+    }
+    if (!LIST_EMPTY(&server->events.subscribers))
+        uv_timer_start(&server->events.timer, timer_fired, first_ms > now_ms ? first_ms - now_ms : 1, 0);
 }
 
 void subscribers_open(struct server *server)
@@ -257,10 +250,10 @@ static enum error_code read_http(const struct http_request *http, struct cursor 
     struct slice value, id;
     enum error_code code = options_read_query(http->query, NULL, &parameters, error);
     const struct slice map = buffer_slice(&parameters);
-    if (code == ERROR_OK) code = options_check_names(map, "types, after", error);
     if (code == ERROR_OK) code = read_types(map, &cursor->types, error);
-    if (code == ERROR_OK && mp_get_string(map, "after", &value) && !options_number(value, &cursor->after))
-        code = error_set(error, ERROR_BAD_REQUEST, "`after` is a whole number from 0");
+    bool valid = !mp_get_string(map, "after", &value) || options_number(value, &cursor->after);
+    if (code == ERROR_OK && (!valid || options_check_names(map, "types, after", NULL) != ERROR_OK))
+        code = error_set(error, ERROR_BAD_REQUEST, "an event stream takes ?types=A,B and ?after=NUMBER");
     buffer_deinit(&parameters);
     if (code == ERROR_OK) code = http_single_header(http, "last-event-id", &id, error);
     if (code != ERROR_OK || id.size == 0) return code;

@@ -32,7 +32,7 @@ struct worker {
     struct link_page *page;
     struct jobs jobs;
     struct pending_list pending;       /* its requests to the host */
-    uint64_t messages_sent, jobs_sent; /* to the worker */
+    uint64_t messages_sent, jobs_sent; /* how many the node has sent to the worker */
     uint64_t heartbeat, taken;         /* as the page had them at the last tick */
     unsigned quiet_ticks;              /* without progress */
     unsigned ending_ticks;             /* since its fault or LINK_STOP */
@@ -63,7 +63,7 @@ struct workers {
     uv_timer_t pause;         /* delays the next start after a fault, or the end of the workers after workers_stop */
     struct deferred maintain; /* starts and stops processes */
     uint64_t faults, faults_in_a_row, fault_ms;
-    char fault[160];       /* describes the last one */
+    char fault[160];       /* describes the last fault */
     struct buffer scratch; /* for use within one call */
 };
 
@@ -73,7 +73,7 @@ struct workers {
 int worker_spawn(struct worker *worker);
 /* Queues a message whose body is `first` and `second`. */
 void worker_send(struct worker *worker, struct link_head head, struct slice first, struct slice second);
-bool worker_is_full(const struct worker *worker); /* it has not read more than waiting_bytes_max of messages */
+bool worker_is_full(const struct worker *worker); /* more than waiting_bytes_max of its messages are unread */
 /* Kills the process group, and releases the stream and the page. */
 void worker_kill(struct worker *worker);
 /* Returns true if the process has ended, and logs the signal of a crash. Does not wait. */

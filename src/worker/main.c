@@ -198,7 +198,7 @@ static void report_tasks(void *context, struct slice state)
 {
     (void)context;
     send_message(LINK_TASKS, 0, state, NOTHING);
-    flush(); /* the task may block */
+    flush(); /* now, because the task may block the loop next */
 }
 
 static void runs(void *context, uint64_t exchange, const char *name)

@@ -55,7 +55,7 @@ int worker_spawn(struct worker *worker)
     int pair[2] = {-1, -1}, program = open("/proc/self/exe", O_RDONLY | O_CLOEXEC);
     int memory = memfd_create("moonclave", MFD_CLOEXEC | MFD_ALLOW_SEALING);
     bool made = program >= 0 && memory >= 0 && ftruncate(memory, sizeof **page) == 0 &&
-                fcntl(memory, F_ADD_SEALS, F_SEAL_SHRINK) == 0 && /* or a worker could crash the node */
+                fcntl(memory, F_ADD_SEALS, F_SEAL_SHRINK) == 0 && /* shrinking the page would crash the node */
                 socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair) == 0 &&
                 (*page = mmap(NULL, sizeof **page, PROT_READ | PROT_WRITE, MAP_SHARED, memory, 0)) != MAP_FAILED;
     int failure = made ? execute(pair[1], memory, program, &worker->pid) : errno;

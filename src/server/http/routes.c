@@ -12,8 +12,8 @@ struct call {
     struct server *server;
     struct web_connection *connection;
     const struct http_request *http;
-    const struct operation *operation;
-    struct slice rest; /* what follows the row's path: a name, an id or a number */
+    const struct operation *operation; /* the row with the request's path and verb, or null */
+    struct slice rest;                 /* what follows the row's path: a name, an id or a number */
 };
 
 /* ---- requests for the host ---- */

@@ -1,6 +1,6 @@
 /*
- * The calls of all Redis clients of this node, as few requests. Connections wait in one of three lanes, and each lane
- * becomes a batch (base/types/batch.h) at the end of the turn.
+ * Joins the calls of all Redis clients of this node into few requests. Connections wait in one of three lanes, and each
+ * lane becomes a batch (base/types/batch.h) at the end of the turn.
  *
  * Batches with commands are numbered in one session of this node. So the host sends them to the next leader if the
  * leader is lost, and each is done once: a client sees an election as a pause. No client can use or close that session.
@@ -196,7 +196,7 @@ static void fail(struct queue *clients, const struct reply *reply, bool all)
     }
 }
 
-/* Nothing was done if the session could not be opened, whatever became of that request. */
+/* If the session could not be opened, no waiting command was sent. So their clients always get a definite error. */
 static void opened(struct redis_batches *batches, const struct reply *reply)
 {
     if (reply->code == ERROR_OK && mp_get_u64(reply->body, "session", &batches->session)) return;

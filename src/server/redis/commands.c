@@ -296,7 +296,8 @@ static void discard(struct redis_call *call)
     ok(call);
 }
 
-/* A client may send WATCH, MULTI and EXEC at once. So a transaction is refused unless all its tokens have come. */
+/* A client may send WATCH, MULTI and EXEC at once, and miss that WATCH has failed. So EXEC is refused unless every
+ * WATCH has given its tokens. */
 static void watch(struct redis_call *call)
 {
     struct redis_client *client = call->client;

@@ -45,8 +45,7 @@ void info_client(struct redis_call *call)
     } else if ((all || redis_is(what, "INFO")) && bare) {
         struct buffer text = {0};
         const struct connection *at;
-        LIST_FOREACH(at, &client->redis->server->connections.all, link)
-        {
+        LIST_FOREACH (at, &client->redis->server->connections.all, link) {
             if (at->type == client->base.type && (all ? may_see(client, at) : at == &client->base))
                 describe_client((const struct redis_client *)at, &text);
         }

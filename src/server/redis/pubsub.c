@@ -199,7 +199,7 @@ void pubsub_change_remote(struct redis *redis, uint64_t peer, bool added, bool p
 
 /* ---- commands ---- */
 
-/* This node first applies what is committed, so that older messages do not arrive. */
+/* This node first applies what is committed, so that the client gets no message from before its subscription. */
 void pubsub_subscribe(struct redis_call *call)
 {
     struct redis_client *client = call->client;

@@ -130,7 +130,7 @@ static void end_turn(void *context)
     release_clients(remote);
 }
 
-/* A name is shorter than entry_bytes_max, and a frame can hold that much. */
+/* Every change fits into a frame, because a name is shorter than entry_bytes_max. */
 uint64_t remote_announce(struct redis *redis, bool added, bool pattern, struct slice name)
 {
     struct redis_remote *remote = redis->remote;
@@ -150,7 +150,7 @@ void server_peer_connected(struct server *server, const struct raft_id *id)
     struct peer *peer = peer_of(server->redis->remote, id);
     peer->unanswered_ticks = 0;
     send_list(server->redis->remote, peer);
-    if (peer->received != 0) send_ack(server, id, peer->received); /* it could not be sent before */
+    if (peer->received != 0) send_ack(server, id, peer->received); /* there was no connection for it before */
 }
 
 /* ---- receiving ---- */

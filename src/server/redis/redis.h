@@ -43,7 +43,7 @@ enum redis_stage {
 /* A wait for a live query on this node: either that of a command that blocks, or that of redis_await. */
 struct redis_wait {
     struct buffer block; /* the result with which the command has blocked (guide/redis.md); empty for redis_await */
-    bool answered;       /* the app has answered another attempt, so this one is not to be abandoned */
+    bool answered;       /* the app has answered a later attempt, so it is not told that the wait has ended */
     bool tried_last;     /* the time is over, and the attempt with the arguments `expired` has been made */
     uint64_t until_ms;   /* UINT64_MAX: for ever */
     uint64_t asked_ms;
@@ -73,7 +73,7 @@ struct redis_client {
     enum redis_stage stage;
     struct buffer steps;
     size_t steps_done;         /* bytes of the steps that are answered */
-    bool writes;               /* one of the steps is a command */
+    bool writes;               /* one of the steps may change the state */
     bool sealed;               /* no step may follow the last one */
     struct redis_client *next; /* in its lane or batch */
     uint32_t taken;            /* its calls in that batch */
@@ -92,18 +92,19 @@ struct redis_client {
     struct redis_queue queued, executing; /* executing: while a STEP_EXEC waits for its reply */
     struct redis_list watched;
     size_t subscriptions, subscribed_bytes;
-    uint64_t announced; /* the frame with its last change of a subscription, until the other nodes have it; or 0 */
+    uint64_t announced; /* the sequence of its last change of a subscription; 0: the other nodes have that change */
     struct buffer held; /* the output that waits for the other nodes */
     LIST_ENTRY(redis_client) held_link; /* in redis->held, while `announced` is not 0 */
 };
 
+/* A lane is a queue of clients whose calls can share a batch: commands, linearizable queries, or stale queries. */
 enum redis_lane { LANE_WRITE, LANE_READ, LANE_STALE, LANES };
 
 struct redis {
     struct server *server;
-    const struct redis_command *commands; /* that the node answers itself, sorted by name */
+    const struct redis_command *commands; /* those that the node answers itself, sorted by name */
     size_t command_count;
-    struct resp_command command;        /* that is being served */
+    struct resp_command command;        /* the command that is being served */
     struct buffer reply;                /* the node's own reply to that command */
     struct resp_writer writer;          /* writes to `reply` */
     uint64_t last_id, clients, blocked; /* blocked: clients whose command waits */
@@ -145,12 +146,11 @@ size_t redis_bytes_max(const struct redis_client *client);    /* of one call */
 bool redis_is(struct slice word, const char *name);           /* compares without regard to case */
 /* Returns `name`, which is the word in one case, filled up with zeros. It is empty if the word is too long. */
 const char *redis_name(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX]);
-/* These two look up a name from redis_name, in upper case. They return null if there is no such command. */
+/* Look up an upper-case name from redis_name among the commands of the app, or of the node. Null: there is none. */
 const struct fsm_redis *redis_app_row(const struct redis_call *call, const char name[FSM_REDIS_NAME_MAX]);
 const struct redis_command *redis_own_row(const struct redis *redis, const char name[FSM_REDIS_NAME_MAX]);
-/* These two return false after they have replied with an error. */
-bool redis_integer(struct redis_call *call, size_t at, int64_t *value);
-bool redis_set_name(struct redis_call *call, struct slice name);
+bool redis_integer(struct redis_call *call, size_t at, int64_t *value); /* reads a word; false: an error was written */
+bool redis_set_name(struct redis_call *call, struct slice name); /* names the client; false: an error was written */
 /* Replies to the subcommand HELP with `known`, and to any other one with an error. */
 void redis_other_subcommand(struct redis_call *call, const char *command, const char *known);
 /* Writes a call of a batch, up to its arguments. */
