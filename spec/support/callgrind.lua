@@ -5,10 +5,9 @@ local cluster = require "support.cluster"
 local M = {}
 local ALLOCATORS = { malloc = true, calloc = true, realloc = true, posix_memalign = true, aligned_alloc = true }
 
--- A request for /healthz ends one profile and begins the next.
 local function wrap(c, name, program, arguments)
   return "env", { "LD_PRELOAD=" .. c.folder .. "/still.so", "valgrind", "--tool=callgrind", "--vgdb=no",
-    "--dump-before=tell_alive", "--compress-strings=no", "--callgrind-out-file=" .. c.folder .. "/profile." .. name,
+    "--dump-before=end_profile", "--compress-strings=no", "--callgrind-out-file=" .. c.folder .. "/profile." .. name,
     program, table.unpack(arguments) }
 end
 
@@ -17,7 +16,7 @@ function M.cluster() return cluster.new { wrap = wrap } end
 -- Starts the nodes, and stops their clocks at a moment when all follow one leader. Returns its name.
 function M.start(c)
   local code, text = cluster.execute("gcc",
-    { "-O2", "-shared", "-fPIC", "-o", c.folder .. "/still.so", "spec/support/still.c" })
+    { "-O1", "-shared", "-fPIC", "-o", c.folder .. "/still.so", "spec/support/still.c" })
   assert(code == 0, text)
   c:start()
   local function toggle()
@@ -34,20 +33,27 @@ function M.start(c)
   end)
 end
 
+-- Makes each node end its profile and begin the next. Returns the texts of the profiles that ended.
 local function end_profiles(c)
-  for _, name in ipairs(c.names) do assert(assert(c:http(name, "GET", "/healthz")).status == 200) end
+  local profiles = {}
   c.profiles = (c.profiles or 0) + 1
+  for i, name in ipairs(c.names) do
+    c:signal(name, "sigwinch")
+    profiles[i] = cluster.eventually(name .. " has written its profile", function()
+      local text = cluster.read_file(("%s/profile.%s.%d"):format(c.folder, name, c.profiles))
+      return text:find "\ntotals: %d+\n" and text, c:log(name)
+    end)
+  end
+  return profiles
 end
 
 -- Returns the instructions and the allocations of all nodes together while `work` runs.
 function M.count(c, work)
   end_profiles(c)
   work()
-  end_profiles(c)
   local instructions, allocations = 0, 0
-  for _, name in ipairs(c.names) do
-    local profile = cluster.read_file(("%s/profile.%s.%d"):format(c.folder, name, c.profiles))
-    instructions = instructions + assert(profile:match "\ntotals: (%d+)", c:log(name))
+  for _, profile in ipairs(end_profiles(c)) do
+    instructions = instructions + profile:match "\ntotals: (%d+)"
     for called, calls in profile:gmatch "\ncfn=([%w_]+)\ncalls=(%d+)" do
       if ALLOCATORS[called] then allocations = allocations + calls end
     end

@@ -21,9 +21,21 @@ static void toggle(int number)
     stopped = !stopped;
 }
 
+/* callgrind ends a profile when this function is called. It does not notice the entry into a signal handler. */
+__attribute__((noipa)) static void end_profile(void)
+{
+}
+
+static void on_sigwinch(int number)
+{
+    (void)number;
+    end_profile();
+}
+
 __attribute__((constructor)) static void begin(void)
 {
     signal(SIGURG, toggle);
+    signal(SIGWINCH, on_sigwinch);
 }
 
 int clock_gettime(clockid_t clock, struct timespec *now)
