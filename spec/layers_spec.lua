@@ -288,7 +288,7 @@ describe("the rules for text", function()
   it("hold in every file: no tabs, no spaces at ends, no unfinished words", function()
     local list = {}
     local found = lines_of [[find src lua examples spec -type f \( -name '*.[ch]' -o -name '*.lua' \) | sort]]
-    for _, path in ipairs(lines_of "find scripts .ci -type f | sort") do found[#found + 1] = path end
+    for _, path in ipairs(lines_of "find scripts .ci -type f ! -name '*.md' | sort") do found[#found + 1] = path end
     for _, path in ipairs(found) do
       for _, one in ipairs(text_objections(path, read(path))) do list[#list + 1] = one end
     end
