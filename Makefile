@@ -69,7 +69,7 @@ ARCHIVE      := $(BUILD)/libmoonclave.a
 # What the modules share is in the subfolders, and goes into the archive.
 SHARED_OBJ   := $(patsubst src/%.c,$(BUILD)/%.o,$(wildcard src/bindings/*/*.c))
 MODULES      := $(patsubst src/bindings/%.c,$(BUILD)/lua/moonclave/%.so,$(wildcard src/bindings/*.c))
-# ... and that only specs require. Their simulator has a workload of its own.
+# The C modules that only specs require. Their simulator has a workload of its own.
 NATIVES      := $(patsubst spec/native/%.c,$(BUILD)/spec/native/%.so,$(wildcard spec/native/*.c)) $(BUILD)/spec/moonclave/simcore.so
 SIM_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/sim/*.c))
 # Compiled into the program as they are: the Lua library, and the app for nodes that are started without one. The folders
@@ -92,7 +92,7 @@ natives: modules $(NATIVES)
 $(BUILD)/moonclave: $(PROGRAM_OBJ) $(BUILD)/embedded.o
 	$(CC) $(LDFLAGS) -o $@ $^ $(LUA_LIBS) $(LIBS) $(CURL_LIBS) -ldl
 
-# The same for a system without any package: all libraries are linked in, from the .a files of Debian's -dev packages.
+# The program for a system without any package: all libraries are linked in, from the .a files of Debian's -dev packages.
 # It cannot load modules in C. ld warns about getaddrinfo (DNS and /etc/hosts work; other name services need glibc's
 # files) and about dlopen and getpwuid_r, which are not called.
 static: $(BUILD)/static/moonclave

@@ -22,9 +22,9 @@ local function refuse(code, message) return nil, { code = code, message = messag
 local function write(state, key, value, ctx)
   if type(key) ~= "string" or key == "" then return refuse("bad_request", "a key is a string that is not empty") end
   if type(value) ~= "string" then return refuse("bad_request", "a value is a string") end
-  local most = state.value_bytes_max
-  if #value > most then
-    return refuse("too_large", ("a value has at most %d bytes (value_bytes_max), not %d"):format(most, #value))
+  local max = state.value_bytes_max
+  if #value > max then
+    return refuse("too_large", ("a value has at most %d bytes (value_bytes_max), not %d"):format(max, #value))
   end
   state.items[key] = { value = value, revision = ctx.index }
   return { revision = ctx.index }

@@ -16,10 +16,10 @@ fsm.arguments = {
   dead = { after = "integer" },
 }
 
-local function number(command, name, default, least, most)
+local function number(command, name, default, min, max)
   local value = command[name] or default
-  if value >= least and value <= most then return value end
-  error { code = "bad_request", message = ("%s must be between %d and %d"):format(name, least, most) }
+  if value >= min and value <= max then return value end
+  error { code = "bad_request", message = ("%s must be between %d and %d"):format(name, min, max) }
 end
 
 local function enqueue(state, id, job, delay_ms, ctx)

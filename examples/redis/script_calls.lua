@@ -14,10 +14,10 @@ local commands, fits, strings = registry.commands, registry.fits, lua51.strings
 local type, math_type, tointeger, null = type, math.type, math.tointeger, null
 
 local DEPTH_MAX = 20 -- how deeply the tables of a reply may nest
-local OF_THE_DOOR = {}
+local NODE_COMMANDS = {}
 for name in ([[AUTH CLIENT COMMAND CONFIG DISCARD HELLO INFO MULTI PSUBSCRIBE PUBSUB PUNSUBSCRIBE QUIT READONLY
   READWRITE RESET SUBSCRIBE UNSUBSCRIBE UNWATCH WAIT]]):gmatch "%S+" do
-  OF_THE_DOOR[name] = { arity = -1, noscript = true }
+  NODE_COMMANDS[name] = { arity = -1, noscript = true }
 end
 
 local function line_of(text) return (parse.shown(text):gsub("[\r\n]", " ")) end
@@ -167,7 +167,7 @@ end }
 
 local function find_row(name)
   name = name:upper()
-  return commands[name] or name == "SELECT" and SELECT or OF_THE_DOOR[name]
+  return commands[name] or name == "SELECT" and SELECT or NODE_COMMANDS[name]
 end
 
 -- Returns the command's row, or nil and why a script cannot call it.

@@ -9,15 +9,15 @@ local DAY = 86400
 local function refuse(text, ...) error { code = "bad_request", message = text:format(...) } end
 
 -- Returns the values that a field allows, as the bits of an integer.
-local function allowed(text, name, least, most)
+local function allowed(text, name, min, max)
   local bits = 0
   for part in (text .. ","):gmatch "(.-)," do
     local span, step = part:match "^(.+)/([1-9]%d?)$"
-    span = (span or part):gsub("^%*$", least .. "-" .. most):gsub("^%d+$", step and "%0-" .. most or "%0-%0")
+    span = (span or part):gsub("^%*$", min .. "-" .. max):gsub("^%d+$", step and "%0-" .. max or "%0-%0")
     local first, last = span:match "^(%d%d?)%-(%d%d?)$"
     first, last = tonumber(first or -1), tonumber(last or -1)
-    if first < least or last > most or first > last then
-      refuse("%q is not a valid %s: use numbers from %d to %d", part, name, least, most)
+    if first < min or last > max or first > last then
+      refuse("%q is not a valid %s: use numbers from %d to %d", part, name, min, max)
     end
     for value = first, last, tonumber(step or 1) do bits = bits | 1 << value end
   end

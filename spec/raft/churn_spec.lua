@@ -168,7 +168,7 @@ describe("under churn, crashes and a shuffled network", function()
       if not ok then error(("seed %d: %s"):format(seed, result)) end
       for name, count in pairs(result) do totals[name] = (totals[name] or 0) + count end
     end
-    if os.getenv "MOONCLAVE_CHURN_TELL" then
+    if os.getenv "MOONCLAVE_CHURN_VERBOSE" then
       for name, count in pairs(totals) do print(name, count) end
     end
     -- It was not silence that kept the rules.

@@ -326,7 +326,7 @@ const struct host_divergence *host_divergence(const struct host *host);
 #define HOST_UNDONE_TEXT_MAX 256
 void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX]); /* "answered 'put' ..." */
 const char *host_consistency_name(enum host_consistency consistency);
-bool host_member_diverged(const struct host *host, const char *id); /* The member says so of itself. */
+bool host_member_diverged(const struct host *host, const char *id); /* as that member reports */
 
 /* Sets *off_ms to how far the wall clock of member `id` is ahead of the clocks of a majority, or with `id` null to how
  * far the replicated time is ahead. If the majority allows a range of times, the replicated time is the reference while

@@ -263,7 +263,7 @@ static void answer(struct raft *raft, const struct raft_id *to, const struct raf
 static void answer_progress(struct raft *raft, enum raft_snapshot_status status, uint64_t offset)
 {
     const struct raft_incoming *incoming = &raft->incoming;
-    if (incoming->leader_term != raft->hard_state.term) return; /* nobody waits for it */
+    if (incoming->leader_term != raft->hard_state.term) return; /* the sender no longer leads */
     answer(raft, &incoming->from, &incoming->meta,
            (struct raft_snapshot_result){.attempt = incoming->attempt, .status = status, .offset = offset});
 }

@@ -367,7 +367,7 @@ static void succeeded(struct raft *raft, struct raft_peer *peer, const struct ra
     raft_matched(raft, peer, result->match);
     peer->eager = result->eager;
     if (peer->progress == RAFT_SNAPSHOT) {
-        /* It has all that only the snapshot held, wherever that came from. */
+        /* The follower no longer needs the snapshot: it has those entries, maybe from another leader. */
         if (peer->match >= raft->log.base.index) raft_sending_done(peer);
     } else if (peer->progress == RAFT_REPLICATE) {
         flights_acknowledged(peer, peer->match);

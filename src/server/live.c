@@ -16,9 +16,11 @@
 #include "server/operations.h"
 #include "server/options.h"
 
-#define COMMENT_MS   50000 /* many proxies close a stream that is quiet for a minute */
-#define WITHHELD_MS  50    /* between checks whether api.lua is loaded */
-#define FAILURES_MAX 3     /* after so many in a row the stream ends, so that the client can try another node */
+#define COMMENT_MS  50000 /* many proxies close a stream that is quiet for a minute */
+#define WITHHELD_MS 50    /* between checks whether api.lua is loaded */
+#define FAILURES_MAX \
+    3 /* after this many failures in a row the stream ends, so that the client can try another node \
+       */
 
 struct live_query {
     struct connection *connection;

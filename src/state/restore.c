@@ -213,7 +213,8 @@ enum error_code state_restore_feed(struct state_restore *restore, struct slice b
     while (!code && !restore->whole) {
         if (take_record(restore, &reader)) continue;
         const uint8_t *start = reader.at;
-        if (!mp_read(&reader, &item) && !mp_read_some(&reader, &item, &malformed)) break; /* which sets `malformed` */
+        if (!mp_read(&reader, &item) && !mp_read_some(&reader, &item, &malformed))
+            break; /* mp_read_some sets `malformed` */
         code = take(restore, &item, slice_of(start, (size_t)(reader.at - start)));
     }
     if (!code && malformed) code = fail(restore, "malformed msgpack");

@@ -164,7 +164,7 @@ uint64_t state_weight_deep(const struct state_table *table);
 
 /* These make tables that are not in the tree yet. Pass each to state_put or to state_discard. */
 struct state_table *state_build(bool object);
-struct state_table *state_build_undecided(void);                 /* It must stay empty until it is in the tree. */
+struct state_table *state_build_undecided(void);                 /* the table must stay empty until it is in the tree */
 struct state_table *state_copy(const struct state_table *table); /* with all its content */
 void state_discard(struct state_table *built);
 

@@ -83,7 +83,7 @@ end
 
 -- Returns where each handler is defined, for openapi.lua: the file, the first and last line, and the name of its
 -- parameter.
-local function places_of(routes)
+local function definitions_of(routes)
   local definitions = {}
   for pattern, handler in pairs(routes) do
     local at = debug.getinfo(handler, "S")
@@ -162,7 +162,7 @@ return function(chunk, names)
     if api[name] ~= nil and type(api[name]) ~= "function" then fail("api.%s is not a function", name) end
   end
   local access = access_of(api, names)
-  access.routes = places_of(api.routes or {})
+  access.routes = definitions_of(api.routes or {})
   local function start(config)
     if api.start then api.start(config) end
     check_unchanged(access, access_of(api))

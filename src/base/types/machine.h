@@ -15,7 +15,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* The stamps of the entry being applied (formats.md). */
+/* The stamps of the entry being applied. */
 struct machine_entry {
     uint64_t index;
     uint64_t term;

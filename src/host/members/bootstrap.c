@@ -234,7 +234,7 @@ static enum error_code meet_member(struct host *host, const struct hello *hello,
     bootstrap->cluster = hello->identity.cluster;
     buffer_clear(&host->first_configuration);
     buffer_append_slice(&host->first_configuration, hello->configuration);
-    /* It may be the leader, which connects because it was asked about this node: it will not say hello again. */
+    /* The sender may be the leader, which connects because it was asked about this node. It says hello only once. */
     struct candidate *candidate = find_candidate(bootstrap, hello->address);
     if (candidate == NULL && (candidate = add_candidate(bootstrap, hello->address)) != NULL) members_update_peers(host);
     bool leads = false;

@@ -94,7 +94,7 @@ static bool majority_has(const struct host *host, uint64_t hash)
     return raft_quorum_has(host->status.configuration, holds, &(struct tally){host, hash});
 }
 
-/* Returns whether this voter has said all that it can about the open question. */
+/* Returns whether this voter has given its final answer to the open question. */
 static bool has_answered(void *context, const struct raft_id *id)
 {
     const struct host *host = context;

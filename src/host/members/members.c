@@ -34,7 +34,7 @@ static struct peer_info candidate_info(const struct host *host, const struct mem
     return (struct peer_info){0};
 }
 
-/* What the node said before it became a member still counts. */
+/* A hello that the node sent before it became a member still counts. */
 static void begin_member(struct host *host, struct member *member)
 {
     const struct contact *contact = contact_find(host, member->id.text);

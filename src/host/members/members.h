@@ -285,7 +285,7 @@ void policy_write_labels(const struct raft_server *server, struct buffer *out); 
 void policy_write_status(const struct host *host, struct buffer *out);
 bool label_is_own(const struct raft_label *label);          /* The label is reserved for the program. */
 bool policy_heard(const struct host *host, const char *id); /* The server is this leader, or has answered it lately. */
-bool policy_answers(const struct host *host, const struct raft_peer_status *peer); /* It is heard and connected. */
+bool policy_answers(const struct host *host, const struct raft_peer_status *peer); /* is heard and connected */
 /* Returns the number of voters other than `without`, and in *heard how many of them are heard. */
 size_t policy_voters(const struct host *host, const struct raft_server *without, size_t *heard);
 const struct raft_peer_status *peer_status(const struct raft_status *status, const char *id); /* all 0 if not a peer */

@@ -48,7 +48,7 @@ static bool read_number(struct mp_reader *reader, struct payload *payload)
 {
     struct mp_item item = {.type = MP_NIL};
     mp_read(reader, &item);
-    payload->number = item.unsigned_integer; /* the same bits, signed or unsigned */
+    payload->number = item.unsigned_integer; /* a signed integer has the same bits */
     if (item.type == MP_UNSIGNED) return payload->step == STEP_BEGIN;
     return item.type == MP_INTEGER && (payload->step == STEP_BEGIN || item.integer >= 0);
 }

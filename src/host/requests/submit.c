@@ -135,7 +135,7 @@ void submit_abandon_proposals(struct host *host)
             answer_error(host, waiter, ERROR_COMMIT_UNKNOWN, NULL);
         } else {
             answer_error(host, waiter, ERROR_TIMEOUT,
-                         "the former leader's disk does not respond: the command may or "
+                         "the previous leader's disk does not respond: the command may or "
                          "may not have been done");
         }
     }

@@ -100,7 +100,7 @@ void peers_resend_hello(struct node *node)
 {
     struct peers *peers = node->peers;
     for (size_t i = 0; i < peers->count; i++) {
-        /* Also if the first hello is not answered yet: it is no longer true. */
+        /* A peer that has not answered the first hello yet gets the new one too: the first is out of date. */
         struct outgoing *peer = peers->outgoing[i];
         if (peer->stream != NULL) peers_write_hello(node, net_stream_output(peer->stream));
     }

@@ -39,7 +39,7 @@ enum error_code resp_parse(struct resp_parser *parser, struct slice input, size_
 struct resp_writer {
     struct buffer *out;
     bool three;                                                 /* RESP3 */
-    uint64_t (*receivers)(void *context, struct slice channel); /* for resp_value */
+    uint64_t (*receivers)(void *context, struct slice channel); /* for resp_reply */
     void *context;
 };
 

@@ -109,7 +109,7 @@ static void copy_below(struct fsm *fsm)
 
 /* Sets or removes the carried expiries from byte `from` on, below fsm->path. `positions` has the new positions of the
  * first `count` elements of a list. Returns the bytes to charge, and stops when they exceed `bytes_max`. */
-static uint64_t place_carried(struct fsm *fsm, size_t from, bool removes, const uint32_t *positions, uint32_t count,
+static uint64_t write_carried(struct fsm *fsm, size_t from, bool removes, const uint32_t *positions, uint32_t count,
                               uint64_t bytes_max)
 {
     if (fsm->carried.size == from) return 0;
@@ -138,7 +138,7 @@ static size_t take_below(struct fsm *fsm)
 {
     size_t from = fsm->carried.size;
     copy_below(fsm);
-    place_carried(fsm, from, true, NULL, 0, UINT64_MAX);
+    write_carried(fsm, from, true, NULL, 0, UINT64_MAX);
     return from;
 }
 
@@ -156,7 +156,7 @@ static void detach_below(struct fsm *fsm, const struct state_table *table)
     if (fsm->mode != FSM_IDLE) {
         buffer_clear(&fsm->path);
         write_detached(table, &fsm->path);
-        place_carried(fsm, from, false, NULL, 0, UINT64_MAX);
+        write_carried(fsm, from, false, NULL, 0, UINT64_MAX);
     }
     fsm->carried.size = from;
 }
@@ -184,12 +184,12 @@ void expiry_copy_from(struct fsm *fsm, const struct state_table *table)
     copy_below(fsm);
 }
 
-static void place_carried_charged(lua_State *L, const uint32_t *positions, uint32_t count)
+static void write_carried_charged(lua_State *L, const uint32_t *positions, uint32_t count)
 {
     struct fsm *fsm = fsm_of(L);
     if (fsm->carried.size > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
     uint64_t before = state_written(fsm->state),
-             written = place_carried(fsm, 0, false, positions, count, fsm->budget.memory_max);
+             written = write_carried(fsm, 0, false, positions, count, fsm->budget.memory_max);
     if (written > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
     buffer_clear(&fsm->carried);
     budget_charge_bytes(L, written);
@@ -200,7 +200,7 @@ void expiry_copy_to(lua_State *L, const struct state_table *table)
 {
     if (fsm_of(L)->carried.size == 0) return;
     find_path(fsm_of(L), table, NULL);
-    place_carried_charged(L, NULL, 0);
+    write_carried_charged(L, NULL, 0);
 }
 
 void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count)
@@ -212,7 +212,7 @@ void expiry_permute(lua_State *L, const struct state_table *table, const uint32_
     find_path(fsm, table, NULL);
     buffer_clear(&fsm->carried);
     take_below(fsm);
-    place_carried_charged(L, positions, count);
+    write_carried_charged(L, positions, count);
     lua_pop(L, 1);
 }
 

@@ -38,7 +38,7 @@ void check_leader_is_voter(struct sim_node *node, const struct raft *raft, const
 void check_transfer(struct sim_node *node, const struct raft_status *status);
 void check_changes(struct sim_node *node, const struct raft_entry *entry);         /* when it is written */
 void check_timeout_now(struct sim_node *node, const struct raft_message *message); /* when it is sent */
-void check_removed(struct sim_node *node);                                         /* it has stopped by itself */
+void check_removed(struct sim_node *node); /* for a node that has stopped by itself */
 /* Called after a message. `before` is the node's term until then; `stranger` is what check_is_stranger returned. */
 void check_term_change(struct sim_node *node, const struct raft_message *message, raft_term before, bool stranger);
 bool check_is_stranger(const struct sim_node *node, const struct raft_message *message); /* before it is received */

@@ -122,7 +122,7 @@ struct sim_admin_request {
 };
 
 const char *action_name(enum sim_action action);
-void sim_admin_send(struct sim *sim, const struct sim_admin_request *admin); /* copies it */
+void sim_admin_send(struct sim *sim, const struct sim_admin_request *admin); /* copies the request */
 /* Draws a timeout and a node that is up, and sends the request there. Returns false if all nodes are down. */
 bool sim_admin_send_anywhere(struct sim *sim, enum sim_stream stream, struct sim_admin_request admin);
 void sim_admin_on_submit(struct sim *sim, struct sim_event *event);

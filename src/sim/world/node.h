@@ -30,7 +30,7 @@ struct sim_node {
     uint64_t crash_after; /* port calls until it crashes; 0: no crash is due */
     uint64_t paused_until_us;
     bool expects_fatal; /* its disk or its machine has failed, so the process must end */
-    /* Its monotonic clock shows base + (now - born) * rate / 10^6 + spent. */
+    /* The node's monotonic clock shows base + (now - born) * rate / 10^6 + spent. */
     uint64_t clock_base_us, clock_born_us, clock_rate_ppm, clock_spent_us;
     uint64_t usual_rate_ppm, rate_change; /* the rate that the clock returns to; a count of its changes */
     int64_t wall_offset_ms;

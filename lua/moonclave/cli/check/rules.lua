@@ -178,7 +178,7 @@ end
 -- ---- one file ----
 
 -- Sorts the findings; drops repeated and ignored ones.
-local function tidy(findings, comments)
+local function sort_and_filter(findings, comments)
   for _, comment in pairs(comments) do
     if comment:find "check: ignore file" then return {} end
   end
@@ -231,7 +231,7 @@ function M.check(file, text, sandbox)
   local comments = reader.read(text, self)
   check_globals(self, sandbox)
   self.second:finish()
-  return tidy(self.findings, comments)
+  return sort_and_filter(self.findings, comments)
 end
 
 -- ---- api.lua ----
@@ -264,7 +264,7 @@ function M.check_api(file, text, shared)
         "api.globals", one.name)
     end
   end
-  return tidy(self.findings, comments)
+  return sort_and_filter(self.findings, comments)
 end
 
 ---Returns the app's files that `require` names in a text.

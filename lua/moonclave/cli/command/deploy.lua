@@ -3,7 +3,7 @@
 --
 -- The request names the app that it replaces, the one it was tried on: if somebody else has deployed in the meantime,
 -- the cluster refuses it. Deploying the same bundle twice does nothing, so requests can be retried, and repeating the
--- command tells an unknown outcome.
+-- command reports an unknown outcome.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail

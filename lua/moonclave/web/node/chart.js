@@ -18,8 +18,8 @@ function runs(samples) {
 export function chart(card, { title, samples, series, format, marks, now, span, empty }) {
   const right = card.clientWidth - 16;
   samples = samples.filter(sample => sample.time_ms >= now - span);
-  const most = Math.max(1, ...series.flatMap(line => samples.map(line.of)));
-  const top = [1, 2, 3, 4, 6, 8, 10].map(step => step * 10 ** Math.floor(Math.log10(most))).find(top => top >= most);
+  const peak = Math.max(1, ...series.flatMap(line => samples.map(line.of)));
+  const top = [1, 2, 3, 4, 6, 8, 10].map(step => step * 10 ** Math.floor(Math.log10(peak))).find(top => top >= peak);
   const x = ({ time_ms }) => right - Math.max(0, now - time_ms) / span * (right - LEFT);
   const y = value => BOTTOM - value / top * (BOTTOM - TOP);
   const label = (x, y, anchor, text) => h("text", { x, y, "text-anchor": anchor }, text);

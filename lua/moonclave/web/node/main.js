@@ -64,7 +64,7 @@ function showLogin(error) {
 function useToken(text) {
   if (text) sessionStorage.setItem("token", text);
   else sessionStorage.removeItem("token");
-  location.reload(); // nothing that the former token has read stays
+  location.reload(); // nothing that the previous token has read stays
   return false;
 }
 

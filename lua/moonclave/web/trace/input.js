@@ -56,7 +56,7 @@ function fromFragment() {
   if (parts.has("t") && Number.isFinite(t)) return rowOfTime(Math.round(t * 1e6));
   return -1;
 }
-const NEAR = () => Math.max(about.election_us * 6, 2000); // what a close look shows
+const NEAR = () => Math.max(about.election_us * 6, 2000); // the span of a close-up
 function lookAt(row) {
   const t = at[row], wide = Math.min(view.t1 - view.t0, NEAR());
   const t1 = Math.min(t + wide * .38, END + wide * .1);
