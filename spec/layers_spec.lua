@@ -296,8 +296,8 @@ describe("the rules for text", function()
   end)
 
   it("refuse a build without assertions", function()
-    local said = lines_of "cc -DNDEBUG -Isrc -fsyntax-only src/base/error.c 2>&1 || echo failed"
-    assert.matches("remove %-DNDEBUG.*failed$", table.concat(said, "\n"))
+    local output = lines_of "cc -DNDEBUG -Isrc -fsyntax-only src/base/error.c 2>&1 || echo failed"
+    assert.matches("remove %-DNDEBUG.*failed$", table.concat(output, "\n"))
   end)
 end)
 

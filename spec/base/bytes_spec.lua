@@ -191,12 +191,12 @@ describe("a log line", function()
     return shell.output(command)
   end
 
-  it("goes to stderr with the time in UTC, the level and the room", function()
+  it("goes to stderr with the time in UTC, the level and the component", function()
     local text = in_another_process [[
       base.log_line("info", "raft", "one")
-      base.log_line("error", "a-very-long-room", "two")]]
+      base.log_line("error", "a-long-component", "two")]]
     assert.matches("^%d%d%d%d%-%d%d%-%d%dT%d%d:%d%d:%d%d%.%d%d%dZ INFO  raft   one\n", text)
-    assert.matches("Z ERROR a%-very%-long%-room two\n", text)
+    assert.matches("Z ERROR a%-long%-component two\n", text)
   end)
 
   it("says how much memory could not be had before the process ends", function()

@@ -113,7 +113,7 @@ local function maker(seed)
   return value, draw
 end
 
--- The same map with its keys put in in another order, so that Lua's own order of them differs.
+-- Returns an equal map whose keys were inserted in another order, so that Lua's own order of them differs.
 local function shuffled(value, draw)
   if type(value) ~= "table" then return value end
   local keys, copy = {}, setmetatable({}, getmetatable(value))
@@ -273,7 +273,7 @@ describe("UTF-8", function()
     end
   end)
 
-  it("agrees with Lua on every code point, and at every place in a long string", function()
+  it("agrees with Lua on every code point, and at every offset in a long string", function()
     for _, point in ipairs { 0, 0x7f, 0x80, 0x7ff, 0x800, 0xd7ff, 0xe000, 0xffff, 0x10000, 0x10ffff } do
       assert.is_true(base.utf8_valid(utf8.char(point)))
     end

@@ -113,8 +113,8 @@ describe("the command line", function()
   for _, mistake in ipairs(mistakes) do
     cluster.it("answers to: moonclave " .. table.concat(mistake[1], " "), function()
       local text = expect.exit(2, run(table.unpack(mistake[1])))
-      local said = mistake[2]:gsub("PROGRAM", (cluster.program:gsub("%%", "%%%%"))) -- as it was called
-      assert.is_truthy(text:find(said, 1, true), text)
+      local expected = mistake[2]:gsub("PROGRAM", (cluster.program:gsub("%%", "%%%%"))) -- as it was called
+      assert.is_truthy(text:find(expected, 1, true), text)
       if #mistake[1] > 0 then assert.is_truthy(text:match "^moonclave: [^\n]+\n$", text) end
     end)
   end

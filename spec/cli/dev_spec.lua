@@ -101,8 +101,8 @@ describe("moonclave dev", function()
   end)
 
   it("shows once what every node logs, and an error at most every two seconds", function()
-    local show, said = require "moonclave.cli.dev.show".new "shop", {}
-    function show.say(_, label) said[#said + 1] = label end
+    local show, output = require "moonclave.cli.dev.show".new "shop", {}
+    function show.say(_, label) output[#output + 1] = label end
     for _, now in ipairs { 10, 11, 13 } do
       for node = 1, 3 do
         for _, line in ipairs { "INFO  fsm    hello", "DEBUG fsm    add failed: no", "INFO  raft   leads" } do
@@ -110,6 +110,6 @@ describe("moonclave dev", function()
         end
       end
     end
-    assert.same({ "log", "error", "log", "log", "error" }, said)
+    assert.same({ "log", "error", "log", "log", "error" }, output)
   end)
 end)

@@ -43,8 +43,8 @@ describe("moonclave health", function()
 
     c:kill(two)
     cluster.eventually("unavailable", function()
-      local status, said = health(c, leader)
-      return status == 3 and said:match "^unavailable: no leader since %d+%.%d s", said
+      local status, output = health(c, leader)
+      return status == 3 and output:match "^unavailable: no leader since %d+%.%d s", output
     end)
     assert.equal(503, c:http(leader, "GET", "/v1/health").status)
     assert.equal(200, c:http(leader, "GET", "/healthz").status)
@@ -54,8 +54,8 @@ describe("moonclave health", function()
 
     c:start()
     cluster.eventually("healthy again", function()
-      local now, said = health(c, "n1", "n2", "n3")
-      return now == 0, said
+      local now, output = health(c, "n1", "n2", "n3")
+      return now == 0, output
     end)
   end)
 
@@ -66,13 +66,13 @@ describe("moonclave health", function()
       { code, text })
     c:join("n2", "n1")
     cluster.eventually("n2 votes", function() -- first it has to be let in
-      local done, said = moonclave("member", "promote", "n2", "--addr", c:address "n1")
-      return done == 0, said
+      local done, output = moonclave("member", "promote", "n2", "--addr", c:address "n1")
+      return done == 0, output
     end)
     assert.equal(0, (moonclave("member", "demote", "n2", "--yes", "--addr", c:address "n1")))
     cluster.eventually("a note", function()
-      local _, said = health(c, "n1")
-      return said:match "n2 is a learner: it does not vote", said
+      local _, output = health(c, "n1")
+      return output:match "n2 is a learner: it does not vote", output
     end)
   end)
 
@@ -126,8 +126,8 @@ describe("moonclave events", function()
     end)
     c:kill(leader)
     cluster.eventually("what happens", function()
-      local said = cluster.read_file(follower.log)
-      return said:match('"leader":"' .. watched) or said:match('"leader":"' .. other), said
+      local output = cluster.read_file(follower.log)
+      return output:match('"leader":"' .. watched) or output:match('"leader":"' .. other), output
     end)
     cluster.eventually("what is new", function() return cluster.read_file(new.log):match " leader leader=n" end)
     assert.is_nil(cluster.read_file(new.log):find("started", 1, true))
@@ -138,9 +138,9 @@ describe("moonclave events", function()
     end)
     c:start(watched)
     cluster.eventually("that it is back", function()
-      local said = cluster.read_file(follower.log)
-      local starts = select(2, said:gsub('"type":"started"', ""))
-      return said:find("the node has restarted", 1, true) and starts == 2, said
+      local output = cluster.read_file(follower.log)
+      local starts = select(2, output:gsub('"type":"started"', ""))
+      return output:find("the node has restarted", 1, true) and starts == 2, output
     end)
     for _, process in ipairs { follower, new } do
       cluster.signal(process, "sigterm")

@@ -206,10 +206,10 @@ local function vote_and_die(folder)
   local s = assert(store.open { folder = folder, id = "n1", incarnation = 11 })
   for i = 1, 3 do assert(s:persist { { hard_state = { term = 7 + i, vote = "n3" } } }) end
   cluster.write_file(folder .. "/copy", cluster.read_file(folder .. "/moonclave.db-wal"))
-  cluster.write_file(folder .. "/mark", cluster.read_file(folder .. "/acknowledged"))
+  cluster.write_file(folder .. "/watermark", cluster.read_file(folder .. "/acknowledged"))
   s:close()
   os.rename(folder .. "/copy", folder .. "/moonclave.db-wal")
-  os.rename(folder .. "/mark", folder .. "/acknowledged")
+  os.rename(folder .. "/watermark", folder .. "/acknowledged")
 end
 
 -- ---- doctor ----

@@ -116,10 +116,10 @@ describe("the rock", function()
   teardown(function() folder.remove() end)
 
   it("puts down the program, library, modules and examples that `make install` does, and no more", function()
-    local places = { bin = "bin", lua = "share/lua/5.4", lib = "lib/lua/5.4", examples = "share/moonclave/examples",
+    local folders = { bin = "bin", lua = "share/lua/5.4", lib = "lib/lua/5.4", examples = "share/moonclave/examples",
       doc = "share/doc/moonclave" }
     local wanted = {}
-    for staged, installed in pairs(places) do
+    for staged, installed in pairs(folders) do
       wanted[#wanted + 1] = staged .. "/"
       for _, one in ipairs(shell.tree(folder.path .. "/usr/" .. installed)) do
         wanted[#wanted + 1] = staged .. "/" .. one

@@ -28,7 +28,7 @@ describe("under the simulator's faults", function()
   end
 
   for _, row in ipairs(MISTAKES) do
-    local app, mistake, right, wrong, said, file = table.unpack(row)
+    local app, mistake, right, wrong, expected, file = table.unpack(row)
     it(("a copy of %s that %s is caught"):format(app, mistake), function()
       local temporary <close> = shell.folder()
       local folder = temporary.path
@@ -38,7 +38,7 @@ describe("under the simulator's faults", function()
       assert.equal(1, found)
       shell.write(path, text)
       assert.error_matches(function() sim.check(folder, { seeds = 100, shrink_seconds = 0 }) end,
-        said .. " does not hold")
+        expected .. " does not hold")
     end)
   end
 end)

@@ -1,4 +1,4 @@
--- Labels and addresses of one server, as an order changes them.
+-- Labels and addresses of one server, as an admin request changes them.
 local formats = require "native.formats"
 
 local function server(id, labels)
@@ -21,14 +21,14 @@ end
 describe("a label", function()
   local two = { { "rack", "7" }, { "zone", "north" } }
 
-  it("finds its place among the others, by its name", function()
+  it("is sorted among the others by its name", function()
     assert.same({ { "rack", "7" } }, labelled({}, "rack", "7"))
     assert.same({ { "disk", "ssd" }, two[1], two[2] }, labelled(two, "disk", "ssd"))
     assert.same({ two[1], { "site", "x" }, two[2] }, labelled(two, "site", "x"))
     assert.same({ two[1], two[2], { "zones", "all" } }, labelled(two, "zones", "all"))
   end)
 
-  it("that is there has its new value, and its place", function()
+  it("that is there has its new value, and keeps its position", function()
     assert.same({ { "rack", "8" }, two[2] }, labelled(two, "rack", "8"))
     assert.same({ two[1], { "zone", "" } }, labelled(two, "zone", ""))
   end)

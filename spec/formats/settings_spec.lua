@@ -1,4 +1,4 @@
--- What a SETTINGS entry says: frozen, as is what of it may be said (base/types/settings.h).
+-- The bytes of a SETTINGS entry, and the settings that it may hold, are frozen (base/types/settings.h).
 local base = require "native.base"
 local formats = require "native.formats"
 

@@ -360,10 +360,10 @@ function Node:refuse()
   end
 end
 
--- Carries out and reports the work on snapshots' files that waits, `most` of it; what is written to the log first.
-function Node:work(most)
+-- Does and reports up to `max` waiting jobs on snapshots' files, after the waiting writes to the log.
+function Node:work(max)
   local done = 0
-  while #self.jobs > 0 and done < (most or math.huge) and not self.fatal do
+  while #self.jobs > 0 and done < (max or math.huge) and not self.fatal do
     local job = table.remove(self.jobs, 1)
     if files.in_log_order[job.kind] then self:flush() end
     local report = files.carry_out(self.disk, job)
@@ -386,13 +386,13 @@ function Node:decide()
   return #views > 0
 end
 
--- Answers the log reads that wait, `most` entries each.
-function Node:read_log(most)
+-- Answers the log reads that wait, `max` entries each.
+function Node:read_log(max)
   local reads = self.log_reads
   self.log_reads = {}
   for _, read in ipairs(reads) do
     local entries = {}
-    for i = read.first, math.min(read.last, #self.disk.entries, read.first + (most or math.huge) - 1) do
+    for i = read.first, math.min(read.last, #self.disk.entries, read.first + (max or math.huge) - 1) do
       if i <= self.disk.base.index then break end
       entries[#entries + 1] = self.disk.entries[i]
     end
@@ -446,8 +446,8 @@ function Node:request(body, options)
   return self:answer(request_id)
 end
 
--- The same for `admin`. Returns what `told` does.
-function Node:order(action, arguments, options)
+-- Submits an admin request and lets the world settle. Returns what `told` does.
+function Node:run_admin(action, arguments, options)
   local request_id = self:admin(action, arguments, options)
   self.world:settle()
   return self:told(request_id)
@@ -475,11 +475,11 @@ local function link_name(a, b) return a < b and a .. "-" .. b or b .. "-" .. a e
 -- One hello from a to b. true; or nil, code, text, and a has been told.
 function World:hello(a, b, change)
   local from, to = self[a], self[b]
-  local said = from.host:hello()
-  for k, v in pairs(change or {}) do said[k] = v end
-  local ok, code, text = to.host:receive_hello(said)
+  local hello = from.host:hello()
+  for k, v in pairs(change or {}) do hello[k] = v end
+  local ok, code, text = to.host:receive_hello(hello)
   if ok then
-    to.heard[a] = { id = said.id, incarnation = said.incarnation, cluster = said.cluster }
+    to.heard[a] = { id = hello.id, incarnation = hello.incarnation, cluster = hello.cluster }
     return true
   end
   from.host:refused(b, code, text)
@@ -503,7 +503,7 @@ function World:connect_all()
   end
 end
 
--- The connection breaks: what is on it is lost, and who lives notices.
+-- The connection breaks: its messages are lost, and the running nodes notice.
 function World:lose(a, b)
   self.links[link_name(a, b)] = nil
   for i = #self.wire, 1, -1 do
@@ -659,7 +659,7 @@ function M.elected(options)
   return w
 end
 
--- The same a heartbeat later: n1 leads, and everybody knows it.
+-- Returns a cluster one heartbeat after the election: n1 leads, and all nodes know it.
 function M.cluster(options)
   local w = M.elected(options)
   w:advance(150)

@@ -136,7 +136,7 @@ the model's state is 1, which does not explain:
     assert.matches("undecided after 20 steps", text)
   end)
 
-  it("by a model that is none, or raises, is an error and no verdict", function()
+  it("by a model that is invalid, or raises, is an error and not a result", function()
     assert.error_matches(function() checker.check({}, {}) end, "no step")
     assert.error_matches(function() checker.check({}, { step = 1 }) end, "step must be a function, not a number")
     assert.error_matches(function() checker.check({}, { step = print, steps = print }) end, 'no field "steps"')

@@ -231,7 +231,7 @@ static inline void port_applying(void *context, raft_index index)
     call(context, 1, 0);
 }
 
-static inline void port_mark(void *context, enum host_consistency consistency)
+static inline void port_store_consistency(void *context, enum host_consistency consistency)
 {
     lua_pushstring(begin(context, PORTS, "store_consistency"), host_consistency_name(consistency));
     call(context, 1, 0);
@@ -589,7 +589,7 @@ static const struct host_ports world_ports = {
     .send_state_note = port_send_state_note,
     .peers = port_peers,
     .applying = port_applying,
-    .store_consistency = port_mark,
+    .store_consistency = port_store_consistency,
     .dump_divergence = port_evidence,
     .timer = port_timer,
     .reply = port_reply,

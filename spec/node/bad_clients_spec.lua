@@ -1,5 +1,5 @@
 -- Bad clients: bytes that are not a request, requests that are too much, clients that do nothing. Each
--- gets one clear answer or a closed connection, and the node lives on.
+-- gets one clear answer or a closed connection, and the node keeps running.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local uv = require "luv"
@@ -249,7 +249,7 @@ describe("the HTTP port", function()
     end)
   end)
 
-  it("closes clients beyond the limit, and has room again when others leave", function()
+  it("closes clients beyond the limit, and accepts them again when others leave", function()
     alone({ "--clients-max=8" }, function(c, node)
       local sockets, open = {}, 0
       for i = 1, 20 do

@@ -252,17 +252,17 @@ describe("--log-json", function()
   cluster.it("makes each line of the log an object, with role and term, and events with their data", function()
     local c <close> = cluster.started { nodes = 1, flags = { "--log-json", "--log-level=debug" } }
     snapshot(c, 1)
-    local rooms, event = {}, nil
+    local components, event = {}, nil
     for line in c:log "n1":gmatch "[^\n]+" do
       local object = base.unpack(assert(http.json_to_value(line)))
       assert.equal("n1", object.node)
       assert.matches("^%d%d%d%d%-%d%d%-%d%dT%d%d:%d%d:%d%d%.%d%d%dZ$", object.time)
       assert.is_truthy(({ debug = true, info = true, warn = true, error = true })[object.level])
       assert.is_string(object.text)
-      rooms[object.component] = true
+      components[object.component] = true
       if object.event == "snapshot_taken" then event = object end
     end
-    assert.is_true(rooms.node and rooms.host and rooms.raft and rooms.event)
+    assert.is_true(components.node and components.host and components.raft and components.event)
     assert.same({ "leader", 1 }, { event.role, event.term })
     assert.is_true(event.data.index > 0)
   end)
@@ -276,12 +276,12 @@ describe("--log-json", function()
     c:start()
     assert.equal(200, c:http("n1", "POST", "/v1/command/say", '{"text":"a \\"b\\" \\\\ \\n c \\u00e9"}').status)
     assert.equal(200, c:http("n1", "POST", "/v1/command/say", '{"text":{"$bytes":"/w=="}}').status)
-    local said = {}
+    local logged = {}
     for line in c:log "n1":gmatch "[^\n]+" do
       local object = base.unpack(assert(http.json_to_value(line)))
-      if object.component == "fsm" then said[#said + 1] = object.text end
+      if object.component == "fsm" then logged[#logged + 1] = object.text end
     end
-    assert.equal('a "b" \\   c é', said[1])
-    assert.is_not_nil(said[2])
+    assert.equal('a "b" \\   c é', logged[1])
+    assert.is_not_nil(logged[2])
   end)
 end)

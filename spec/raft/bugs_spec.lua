@@ -1,5 +1,5 @@
 -- The hard-won bugs, by number: each happened to a system in production. One story each at least, told so that it fails
--- without the guard: mutants_spec.lua tells each to a build in which that is off. The stories are in bugs/, by topic.
+-- without the check: mutants_spec.lua runs each in a build in which that is off. The stories are in bugs/, by topic.
 local bugs = require "raft.bugs.all"
 
 local NAMES = {
@@ -33,7 +33,7 @@ local NAMES = {
   "a snapshot older than the log truncates it",
   "a crash between any two steps of an install",
   "a lost window of appends stalls replication",
-  "a snapshot transfer of a former term is alive at re-election",
+  "a snapshot transfer of an earlier term is alive at re-election",
   "a transfer under load never ends",
   "term or vote are not durable",
   "vote requests are not gated",
@@ -48,7 +48,7 @@ describe("bug", function()
   for number, name in ipairs(NAMES) do
     local stories = bugs.of(number)
     assert(#stories > 0, ("nothing tells bug %d, %s"):format(number, name))
-    for _, story in ipairs(stories) do it(bugs.name(story), story.tell) end
+    for _, story in ipairs(stories) do it(bugs.name(story), story.run) end
   end
 
   it("stories are of bugs that have a name", function()
@@ -56,6 +56,6 @@ describe("bug", function()
   end)
 end)
 
-describe("a guard without a number", function()
-  for _, story in ipairs(bugs.of(0)) do it(bugs.name(story), story.tell) end
+describe("a check without a number", function()
+  for _, story in ipairs(bugs.of(0)) do it(bugs.name(story), story.run) end
 end)

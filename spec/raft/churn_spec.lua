@@ -172,8 +172,8 @@ describe("under churn, crashes and a shuffled network", function()
       for name, count in pairs(totals) do print(name, count) end
     end
     -- It was not silence that kept the rules.
-    for name, least in pairs { changes = 5, joint = 0.5, transfers = 1, reads_answered = 40, terms = 3 } do
-      assert((totals[name] or 0) >= least * (last - first + 1), name .. ": " .. (totals[name] or 0))
+    for name, min in pairs { changes = 5, joint = 0.5, transfers = 1, reads_answered = 40, terms = 3 } do
+      assert((totals[name] or 0) >= min * (last - first + 1), name .. ": " .. (totals[name] or 0))
     end
   end)
 end)

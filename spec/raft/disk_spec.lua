@@ -194,7 +194,7 @@ describe("a full disk", function()
     assert.equal(4, answers[#answers].match)
   end)
 
-  it("that refuses the second of two writes leaves the first one standing", function()
+  it("that refuses the second of two writes keeps the first one", function()
     local c = played()
     local log = Cluster.log { 1, 1, 1 }
     c:append("b", "a", 1, log, 0, 1)

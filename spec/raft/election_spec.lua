@@ -524,7 +524,7 @@ describe("a candidate", function()
     assert.same({ 0, 1 }, { #c:take "b", #c:take "c" })
   end)
 
-  it("is not hurried by a timer that is early", function()
+  it("does not begin sooner if a timer fires early", function()
     local c = played()
     c:timeout "a"
     c:take "b"

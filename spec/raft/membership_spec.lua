@@ -75,7 +75,7 @@ describe("a configuration entry", function()
     end
   end)
 
-  it("that means a former server of its id does not let the present one campaign", function()
+  it("that means an earlier server of its id does not let the present one campaign", function()
     for incarnation, role in pairs { [1] = "leader", [2] = "follower" } do
       local c = played { log = log_with({ 1, 1 }, 2, { "a" }), incarnation = incarnation } -- it names a as 1
       if incarnation == 2 then c:timeout "a" end

@@ -1,4 +1,4 @@
--- The stories of the bugs, told to a build in which their guard is off: there each must fail, or proves nothing. Each
+-- The stories of the bugs, run in a build in which their check is off: there each must fail, or proves nothing. Each
 -- of the 39 must have a mutant that is killed and has its number in scripts/verify/mutants/named.lua.
 -- Needs a build with MUTANTS=1: scripts/test makes one and names it in MOONCLAVE_MUTANTS_BUILD.
 local bugs = require "raft.bugs.all"
@@ -34,9 +34,9 @@ local once = {
   { "store_map_kept", "store/journal", "is cut by a truncation" },
 }
 
--- How many passed and failed; nothing when the process died before it could count. The filter has a dot for each blank:
+-- How many passed and failed; nothing when the process died before it could count. The filter has a dot for each space:
 -- not every busted keeps its arguments' blanks together. The build is told to .busted, whose paths come first.
-local function tell(file, title, mutant)
+local function run_stories(file, title, mutant)
   local filter = title and "--filter=" .. title:gsub("%W", ".") or ""
   local counts = os.tmpname()
   os.remove(counts)
@@ -44,25 +44,25 @@ local function tell(file, title, mutant)
     "busted --lua=lua5.4 -o spec/support/report.lua %s spec/%s_spec.lua 2>&1"):format(build, counts, mutant or "",
     filter, file)
   local pipe = assert(io.popen(command))
-  local said = pipe:read "a"
+  local output = pipe:read "a"
   pipe:close()
   local written = io.open(counts)
-  if not written then return nil, nil, said end
+  if not written then return nil, nil, output end
   local passed, failed = written:read("n", "n")
   written:close()
   os.remove(counts)
-  return passed, failed, said
+  return passed, failed, output
 end
 
 -- It fails, or ends the process by an assertion of the core: by nothing else.
 local function assert_noticed(file, title, mutant)
-  local passed, failed, said = tell(file, title, mutant)
-  assert(not said:find("has no mutant", 1, true), said)
-  assert(passed == nil or (passed == 0 and failed == 1), said)
-  assert(passed or said:find "Assertion", said)
+  local passed, failed, output = run_stories(file, title, mutant)
+  assert(not output:find("has no mutant", 1, true), output)
+  assert(passed == nil or (passed == 0 and failed == 1), output)
+  assert(passed or output:find "Assertion", output)
 end
 
--- By name: the numbers that its row names, as a set; empty for a guard of ours.
+-- By name: the numbers that its row names, as a set; empty for a check of ours.
 local function known_mutants()
   local known = {}
   for _, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do
@@ -73,7 +73,7 @@ local function known_mutants()
   return known
 end
 
-describe("a guard that is off #extra", function()
+describe("a check that is off #extra", function()
   if not build then
     pending "is noticed by its story (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
     return
@@ -83,8 +83,8 @@ describe("a guard that is off #extra", function()
   it("is what makes the stories fail: with all of them on they pass in the same build", function()
     for _, file in ipairs { "raft/bugs", "host/sessions", "host/retry", "host/settings", "host/watch", "host/clock",
       "store/journal" } do
-      local passed, failed, said = tell(file)
-      assert(passed and passed > (file == "raft/bugs" and #bugs.stories or 5) and failed == 0, said)
+      local passed, failed, output = run_stories(file)
+      assert(passed and passed > (file == "raft/bugs" and #bugs.stories or 5) and failed == 0, output)
     end
   end)
 

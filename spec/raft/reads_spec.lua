@@ -125,7 +125,7 @@ describe("a read", function()
     assert.equal("failed", c.a.reads[1])
   end)
 
-  it("of a former term is not confirmed in a new one: rounds are never numbered twice", function()
+  it("of an earlier term is not confirmed in a new one: rounds are never numbered twice", function()
     local c = leader()
     c.a:read(1)
     c:append("b", "a", 2, c.a.disk.log, 1, 0)
@@ -271,7 +271,7 @@ describe("a follower that asks for an index", function()
     assert.equal("failed", c.a.reads[1])
   end)
 
-  it("takes no answer twice, nor one to a question of a former term", function()
+  it("takes no answer twice, nor one to a question of an earlier term", function()
     local c = follower()
     c.a:read(1, "round", true)
     local first = questions(c)[1]

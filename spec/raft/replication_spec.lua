@@ -566,7 +566,7 @@ describe("entries on the disk only", function()
 end)
 
 describe("the tail in memory", function()
-  it("keeps what is not applied or not durable, however little room it is given", function()
+  it("keeps what is not applied or not durable, however small its limit is", function()
     local c = leader { settings = { log_cache_bytes_max = 0 } }
     for i = 1, 5 do c.a:propose("x" .. i) end
     apply(c)
@@ -625,7 +625,7 @@ describe("the tail in memory", function()
   end)
 end)
 
-describe("a former leader", function()
+describe("an earlier leader", function()
   it("returns and gives up its uncommitted entries", function()
     local c = scenes.elected()
     c:isolate "a"
@@ -644,7 +644,7 @@ describe("a former leader", function()
   end)
 
   -- Bug 7, a new term between reading the old one and appending, cannot be: a step is whole.
-  it("that was elected again has forgotten the progress of its former term", function()
+  it("that was elected again has forgotten the progress of its previous term", function()
     local c = leader()
     c:ack("b", "a", 1)
     c:append("c", "a", 2, c.a.disk.log, 1, 0)

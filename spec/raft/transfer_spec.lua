@@ -201,12 +201,12 @@ describe("the best one to lead", function()
   end)
 
   it("is of those equally preferred the one with the most of the log, and of equals the first", function()
-    for _, most in ipairs { "b", "c", "d" } do
+    for _, furthest in ipairs { "b", "c", "d" } do
       local c = leader()
       c.a:propose("x", "y")
       c.a:persist()
-      c:ack(most, "a", 2)
-      assert.equal(most, chosen(c))
+      c:ack(furthest, "a", 2)
+      assert.equal(furthest, chosen(c))
       c:close()
     end
     assert.equal("b", chosen(leader()))
@@ -389,7 +389,7 @@ describe("an offer to one that is preferred", function()
 end)
 
 describe("a voter", function()
-  it("waits for those that are preferred: a least timeout for one, two for more", function()
+  it("waits for those that are preferred: a minimum timeout for one, two for more", function()
     for count = 0, 3 do
       local priorities = {}
       for _, id in ipairs({ table.unpack({ "b", "c", "d" }, 1, count) }) do priorities[id] = 1 end

@@ -13,9 +13,9 @@ describe("range, count, at and rank", function()
       local from, to, after, prefix = maybe(1, #all), maybe(1, #all), maybe(1, #all), all[maybe(11, #all)]
       local options = { from = all[from], to = all[to], after = all[after], prefix = prefix, limit = maybe(-1, 4),
         reverse = math.random(2) == 1 }
-      local plain, keys, expected, least = {}, {}, {}, maybe(10, 10) or 1
+      local plain, keys, expected, lowest = {}, {}, {}, maybe(10, 10) or 1
       for i, k in ipairs(all) do
-        if i >= least and math.random(4) > 1 then
+        if i >= lowest and math.random(4) > 1 then
           keys[#keys + 1], plain[k] = k, #keys + 1
           if i >= (from or i) and i <= (to or i) and (not after or i ~= after and (i < after) == options.reverse)
             and (not prefix or i >= 10 and k:sub(1, #prefix) == prefix) then

@@ -12,7 +12,7 @@ end
 
 -- Carries bytes both ways until nobody has any; what each has read, or how it failed.
 local function talk(client, server, asked, answered)
-  local heard, said = "", ""
+  local heard, sent = "", ""
   local to_server, to_client = client:seal(asked), server:seal(answered)
   while to_server ~= "" or to_client ~= "" do
     local plain, code, why = server:open(to_server)
@@ -24,10 +24,10 @@ local function talk(client, server, asked, answered)
     heard = heard .. plain
     plain, code, why = client:open(to_client .. back)
     if not plain then return nil, nil, nil, code, why end
-    said = said .. plain
+    sent = sent .. plain
     to_server, to_client = client:seal(), server:seal()
   end
-  return heard, said
+  return heard, sent
 end
 
 local function resident() return 1024 * shell.read "/proc/self/status":match "VmRSS:%s*(%d+)" end

@@ -48,12 +48,12 @@ local function steps(text)
 end
 
 -- Finds the invariant, and what it prints to replay finds it again, in the same place.
-local function is_found(folder, invariant, most_lines, environment)
+local function is_found(folder, invariant, lines_max, environment)
   local code, text = run(folder .. " --seeds 60 --shrink-seconds 300", environment) -- it ends when nothing gets shorter
   assert.equal(1, code, text)
   assert.matches("seed %d+: " .. invariant .. " does not hold", text)
   local schedule, count = steps(text)
-  assert.is_true(count >= 1 and count <= most_lines, text)
+  assert.is_true(count >= 1 and count <= lines_max, text)
   local seed, replay = text:match "replay: %S+ sim [^\n]-%-%-seed (%d+) [^\n]-%-%-replay '([^']*)'"
   assert.is_truthy(replay, text)
   assert.matches("sim: %d+ seeds?, 1 violation, [%d.]+ simulated hours, [%d.]+ s, %d+ events/s\n$", text)

@@ -19,7 +19,7 @@ local function all(options)
   return found.sums
 end
 
-describe("data folders that go back to a former copy #seeds", function()
+describe("data folders that go back to an earlier copy #seeds", function()
   it("never take committed entries from a node that kept its own without a word", function()
     local sums = all { first = 1, last = SEEDS }
     print(("    %d seeds: folders went back in %d, and acknowledged entries were lost and named in %d"):format(SEEDS,

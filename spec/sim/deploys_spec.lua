@@ -27,7 +27,7 @@ describe("operators who deploy #seeds", function()
     end
   end)
 
-  it("nor while backups are restored, nor where a deploy is the death of any node that tries it", function()
+  it("nor while backups are restored, nor where a deploy crashes any node that tries it", function()
     local few = math.max(8, SEEDS // 3)
     assert.is_true(all({ first = 1, last = few, restores = true })["coverage.restores_versions"] > 0)
     assert.is_true(all({ first = 1, last = few, poison = true })["coverage.poison_deploys"] > 0)

@@ -52,7 +52,7 @@ describe("clusters on the real store #seeds", function()
   end)
 end)
 
--- Each is src/store with one guard off; the seeds that the store survives must show it.
+-- Each is src/store with one check off; the seeds that the store survives must show it.
 describe("a broken store #extra", function()
   local cpath = search.mutants_cpath()
   if not cpath then

@@ -38,7 +38,7 @@ describe("refused connections", function()
     end)
   end)
 
-  it("of all followers cost one election, and the former leader answers nothing stale", function()
+  it("of all followers cost one election, and the previous leader answers nothing stale", function()
     each_cluster(function(cluster, leader, followers, term)
       for _, follower in ipairs(followers) do cluster:refuse(leader, follower) end
       until_misled(cluster, followers[1], leader)

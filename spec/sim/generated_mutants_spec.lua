@@ -1,5 +1,5 @@
 -- The generator for `make mutants`, on a small program: without a number its copy does what the program does, with
--- any number it does something else, and it knows what is not a guard.
+-- any number it does something else, and it knows what is not a check.
 local c = dofile "scripts/verify/mutants/c.lua"
 local patch = dofile "scripts/verify/mutants/patch.lua"
 local shell = require "support.shell"
@@ -46,8 +46,8 @@ describe("the generator of mutants", function()
   local text, mutants = c.mutate(PROGRAM, "program.c", 1)
   local function built(name, source, more)
     write(("%s/%s.c"):format(folder, name), source .. MAIN)
-    local said = output(("cc -w -I%s -o %s/%s %s/%s.c %s"):format(folder, folder, name, folder, name, more or ""))
-    assert.equal("", said)
+    local printed = output(("cc -w -I%s -o %s/%s %s/%s.c %s"):format(folder, folder, name, folder, name, more or ""))
+    assert.equal("", printed)
     return ("%s/%s"):format(folder, name)
   end
   local plain, copy
@@ -80,7 +80,7 @@ describe("the generator of mutants", function()
     assert.matches("circles", output(("MOONCLAVE_MUTANTS_TICKS=10 %s"):format(copy)))
   end)
 
-  it("takes assertions, what is only logged, and the larger of two for no guards", function()
+  it("takes assertions, what is only logged, and the larger of two for no checks", function()
     local kinds, texts = {}, {}
     for _, m in ipairs(mutants) do
       kinds[m.kind] = (kinds[m.kind] or 0) + 1

@@ -1,4 +1,4 @@
--- A simulator that lets a known bug live proves nothing. Each mutant is the product with one guard switched off; it
+-- A simulator that lets a known bug live proves nothing. Each mutant is the product with one check switched off; it
 -- must die within a budget of the seeds that the product survives: by any rule, and by harm that a client or a disk
 -- could notice, unless it does none by itself. Needs a build with MUTANTS=1: scripts/test makes one and names it in
 -- MOONCLAVE_MUTANTS_BUILD (or give its cpath in MOONCLAVE_MUTANTS_CPATH). The generated ones are `make mutants`.
@@ -22,7 +22,7 @@ local LIKELY = {
   word_forgotten = 42,
 }
 
--- Those that only break a rule in so many seeds, and why: another guard backs them up, or they cost time.
+-- Those that only break a rule in so many seeds, and why: another check backs them up, or they cost time.
 local RULE_ONLY = {
   transfer_outlives = "the transfer ends at its deadline: a moment without proposals in a later term",
   transfer_under_load = "the transfer fails, and the leader leads on",
@@ -31,7 +31,7 @@ local RULE_ONLY = {
   old_round_echoed = "a read must be asked in just that round, by a leader that is deposed and does not know it",
   stranger_heeded = "an election more",
   word_forgotten = "a lease has to be read in just the moment in which a voter restarts and elects another",
-  hurry_breaks_lease = "the other voters keep their promises, unless they have not heard the leader for long",
+  early_election_breaks_lease = "the other voters keep their promises, unless they have not heard the leader for long",
   gone_ends_promise = "a lease has to be read in what is left of it after an election and a newer write",
   own_promise_counted = "a lease has to be read between the voters' time and the leader's, after a newer write",
   changed_too_early = "Ongaro's figure of 2015 has to happen to the letter",

@@ -72,7 +72,7 @@ function History:key_in(node, depth)
 end
 
 -- Some table with its node: in the tree, or within one that this transaction has taken out.
-function History:place()
+function History:pick_table()
   local from = #self.taken > 0 and chance(20) and pick(self.taken)
   local table, node = from and from.table or self:hold(self.tree:root()), from and from.node or self.world
   while chance(60) do
@@ -112,7 +112,7 @@ function History:read(table, node, may_write)
 end
 
 function History:change()
-  local at, node = self:place()
+  local at, node = self:pick_table()
   local key, length, value = self:key_in(node, at:depth()), model.length(node), nil
   if chance(10) then return self:read(at, node, true) end
   if length > 1 and chance(10) then
@@ -127,7 +127,7 @@ function History:change()
     value = back.node
     assert(at:put(key, back.table) and back.table:alive())
   elseif chance(10) then
-    local other, its = self:place()
+    local other, its = self:pick_table()
     if other:depth() == 1 or not other:alive() then return end
     value = model.copy(its)
     assert(at:put(key, other))
@@ -153,7 +153,7 @@ end
 
 -- One table stays referenced meanwhile.
 function History:pack()
-  local kept, node = self:place()
+  local kept, node = self:pick_table()
   for _, handle in ipairs(self.handles) do
     if handle ~= kept then handle:release() end
   end
@@ -165,7 +165,7 @@ end
 
 function History:turn()
   self:transaction()
-  if chance(30) then self:read(self:place()) end
+  if chance(30) then self:read(self:pick_table()) end
   if chance(70) then self:pack() end
 end
 

@@ -86,10 +86,10 @@ local function change(tree, few)
   table:put(random_key(few), random_value(few, table:depth()))
 end
 
-local function transaction(tree, few, most)
+local function transaction(tree, few, max)
   tree:begin()
   removed = {}
-  for _ = 1, math.random(most) do change(tree, few) end
+  for _ = 1, math.random(max) do change(tree, few) end
   if chance(25) then tree:rollback() else tree:commit() end
 end
 
@@ -106,7 +106,7 @@ end
 
 describe("a snapshot", function()
   it("has the bytes of the tree at its beginning, whatever changes while it is written", function()
-    local saved, most = 0, 0
+    local saved, max = 0, 0
     for seed = 1, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 300 do
       math.randomseed(seed)
       local few = ({ 5, 30, 200 })[seed % 3 + 1]
@@ -121,7 +121,7 @@ describe("a snapshot", function()
           if chance(70) then transaction(tree, few, 12) end
           bytes, more = snapshot:step(math.random(1, 200))
           pieces[#pieces + 1] = bytes
-          saved, most = saved + snapshot:saved(), math.max(most, snapshot:saved())
+          saved, max = saved + snapshot:saved(), math.max(max, snapshot:saved())
         end
         assert.equal(0, snapshot:saved())
         local found = table.concat(pieces)
@@ -218,9 +218,9 @@ describe("a restore", function()
       local restore, tree, why = state.restore(), state.new(), nil
       local empty = tree:hash()
       for at = 1, #bytes, size do
-        local ok, said = restore:feed(bytes:sub(at, at + size - 1))
+        local ok, problem = restore:feed(bytes:sub(at, at + size - 1))
         if not ok then
-          why = said
+          why = problem
           assert.same({ nil, why }, { restore:feed "\xc0" }) -- it stays refused
           break
         end

@@ -376,7 +376,7 @@ describe("against the model", function()
   end
 
   -- taken: what this transaction has taken out of the tree, each { table, node }. Some is changed, some goes back.
-  local function take_or_return(tree, place, table, taken, few)
+  local function take_or_return(tree, target, table, taken, few)
     local at = math.random(#taken)
     local out, key = taken[at], random_key(few)
     if math.random(3) == 1 then
@@ -385,18 +385,18 @@ describe("against the model", function()
       model.put(out.node, key, value)
     elseif table:put(key, out.table) then
       assert.is_true(table:get(key):alive())
-      model.put(place.node, key, out.node)
+      model.put(target.node, key, out.node)
       _G.table.remove(taken, at)
     end
     return tree
   end
 
   local function random_change(tree, world, few, taken)
-    local places = model.nodes(world)
-    local place = places[math.random(#places)]
-    local table = walk(tree:root(), place.path)
-    if #taken > 0 and math.random(4) == 1 then return take_or_return(tree, place, table, taken, few) end
-    local length = model.length(place.node)
+    local targets = model.nodes(world)
+    local target = targets[math.random(#targets)]
+    local table = walk(tree:root(), target.path)
+    if #taken > 0 and math.random(4) == 1 then return take_or_return(tree, target, table, taken, few) end
+    local length = model.length(target.node)
     if length > 1 and math.random(8) == 1 then
       local from, moved = {}, {}
       for i = 1, length do from[i] = i end
@@ -404,27 +404,27 @@ describe("against the model", function()
         local j = math.random(i)
         from[i], from[j] = from[j], from[i]
       end
-      for i = 1, length do moved[i] = place.node.values[from[i]] end
-      for i = 1, length do place.node.values[i] = moved[i] end
+      for i = 1, length do moved[i] = target.node.values[from[i]] end
+      for i = 1, length do target.node.values[i] = moved[i] end
       table:permute(from)
       return
     end
     local key = random_key(few)
-    if model.is_node(place.node.values[key]) then
-      taken[#taken + 1] = { table = table:get(key), node = place.node.values[key] }
+    if model.is_node(target.node.values[key]) then
+      taken[#taken + 1] = { table = table:get(key), node = target.node.values[key] }
     end
     if math.random(3) == 1 then
       table:put(key, nil)
-      model.put(place.node, key, nil)
+      model.put(target.node, key, nil)
       return
     end
-    local value = random_value(#place.path + 1)
+    local value = random_value(#target.path + 1)
     if model.is_node(value) then
       assert(table:put(key, model.plain(value, state.object)))
     else
       table:put(key, value)
     end
-    model.put(place.node, key, value)
+    model.put(target.node, key, value)
   end
 
   local function check(tree, world)

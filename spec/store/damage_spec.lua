@@ -52,7 +52,7 @@ local function recycled_wal()
 end
 
 -- Opens a disk of these files, and gives the state it holds or the error.
-local function look(disk, image)
+local function open_image(disk, image)
   disk:restore(image)
   local s, code, text = support.open(disk)
   if not s then return nil, code, text end
@@ -79,7 +79,7 @@ describe("a damaged WAL", function()
   it("is one of several commits with an older generation after it (the case that is tested here)", function()
     assert.are.equal(#states, #commits)
     assert.is_true(newest < #frames)
-    assert.is_nil(support.difference(look(support.disk(1), image), last))
+    assert.is_nil(support.difference(open_image(support.disk(1), image), last))
   end)
 
   it("is refused for a flip of any byte of what was acknowledged, and for no other", function()
@@ -87,7 +87,7 @@ describe("a damaged WAL", function()
     local refused, intact = 0, 0
     for at = 0, #wal - 1 do
       for _, mask in ipairs{1 << at % 8, 0xff} do
-        local found, code, text = look(disk, with(image, support.WAL, flip(wal, at, mask)))
+        local found, code, text = open_image(disk, with(image, support.WAL, flip(wal, at, mask)))
         local context = string.format("byte %d, mask %02x: %s %s", at, mask, tostring(code), tostring(text))
         if at < frames[newest].stop then
           assert.are.equal("corrupt", code, context)
@@ -104,7 +104,7 @@ describe("a damaged WAL", function()
   end)
 
   it("names the frame that is damaged", function()
-    local _, code, text = look(support.disk(1), with(image, support.WAL, flip(wal, frames[3].at + 100, 1)))
+    local _, code, text = open_image(support.disk(1), with(image, support.WAL, flip(wal, frames[3].at + 100, 1)))
     assert.are.equal("corrupt", code)
     assert.is_truthy(text:find("offset " .. frames[3].at .. ":", 1, true), text)
   end)
@@ -114,7 +114,7 @@ describe("a damaged WAL", function()
     local unmarked = with(image, support.WATERMARK, nil)
     for at = 0, frames[newest].stop - 1 do
       for bit = 0, 7 do
-        local _, code = look(disk, with(unmarked, support.WAL, flip(wal, at, 1 << bit)))
+        local _, code = open_image(disk, with(unmarked, support.WAL, flip(wal, at, 1 << bit)))
         assert.are.equal("corrupt", code, string.format("byte %d, bit %d", at, bit))
       end
     end
@@ -128,7 +128,7 @@ describe("a damaged WAL", function()
         local stop = math.min(at + size, #wal)
         local hole = wal:sub(1, at) .. string.rep("\0", stop - at) .. wal:sub(stop + 1)
         if hole ~= wal then
-          local found, code = look(disk, with(image, support.WAL, hole))
+          local found, code = open_image(disk, with(image, support.WAL, hole))
           local context = string.format("%d zeros at %d", size, at)
           if found then
             -- The zeros fell on zeros within what was acknowledged.
@@ -138,27 +138,27 @@ describe("a damaged WAL", function()
           end
         end
       end
-      local _, code = look(disk, with(image, support.WAL, wal:sub(1, at)))
+      local _, code = open_image(disk, with(image, support.WAL, wal:sub(1, at)))
       assert.are.equal("corrupt", code, "cut at " .. at)
     end
   end)
 
   it("is refused when it is missing, or older than what was acknowledged", function()
     local disk = support.disk(3)
-    local _, code, text = look(disk, with(image, support.WAL, nil))
+    local _, code, text = open_image(disk, with(image, support.WAL, nil))
     assert.are.equal("corrupt", code)
     assert.is_truthy(text:find("missing", 1, true))
-    _, code, text = look(disk, with(image, support.DATABASE, nil))
+    _, code, text = open_image(disk, with(image, support.DATABASE, nil))
     assert.are.equal("corrupt", code)
     assert.is_truthy(text:find(support.DATABASE, 1, true))
-    _, code = look(disk, with(image, support.DATABASE, ""))
+    _, code = open_image(disk, with(image, support.DATABASE, ""))
     assert.are.equal("corrupt", code)
 
     local s = assert(support.open(disk, {folder = "/data/n2"}))
     assert(s:persist{{hard_state = {term = 1, vote = ""}}})
     s:close()
     local another = disk:image()["/data/n2/moonclave.db-wal"]
-    _, code, text = look(disk, with(image, support.WAL, another))
+    _, code, text = open_image(disk, with(image, support.WAL, another))
     assert.are.equal("corrupt", code)
     assert.is_truthy(text:find("older", 1, true))
   end)
@@ -167,7 +167,7 @@ describe("a damaged WAL", function()
     local disk = support.disk(1)
     local watermark = image[support.WATERMARK]
     for at = 0, #watermark - 1 do
-      local found, code = look(disk, with(image, support.WATERMARK, flip(watermark, at, 1 << at % 8)))
+      local found, code = open_image(disk, with(image, support.WATERMARK, flip(watermark, at, 1 << at % 8)))
       assert(found, tostring(code))
       assert.is_nil(support.difference(found, last))
     end
@@ -233,7 +233,7 @@ describe("a damaged database file", function()
       if not at then break end
       bytes = flip(bytes, at, 4)
     end
-    local _, code, text = look(support.disk(1), with(image, support.DATABASE, bytes))
+    local _, code, text = open_image(support.disk(1), with(image, support.DATABASE, bytes))
     assert.are.equal("corrupt", code)
     assert.is_truthy(text:find("entry 3", 1, true), text)
   end)

@@ -262,7 +262,7 @@ function M.execute(path, arguments, options)
   return code, text
 end
 
--- The same for `moonclave` with these arguments.
+-- Runs `moonclave` with these arguments, as M.execute does.
 function M.moonclave(...) return M.execute(M.program, { ... }) end
 
 -- Starts a program of Node.js that may use the packages of spec/redis/package.json.

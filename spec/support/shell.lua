@@ -29,7 +29,7 @@ function M.run_apart(command)
   return code, printed, complaint
 end
 
--- The same for `moonclave` with a list of arguments. Its standard input is the file `input`, or empty.
+-- Runs `moonclave` with a list of arguments, as M.run_apart does. Its standard input is the file `input`, or empty.
 function M.moonclave(arguments, input)
   local words = { M.quote(M.program) }
   for i, word in ipairs(arguments) do words[i + 1] = M.quote(word) end

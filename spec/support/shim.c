@@ -22,7 +22,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum batch_fault { SOUND, NO_ROOM, SHORT_WRITE, IO_ERROR, SYNC_WITHOUT_ROOM };
+enum batch_fault { SOUND, NO_SPACE, SHORT_WRITE, IO_ERROR, SYNC_WITHOUT_SPACE };
 
 struct orders {
     int full, no_direct, batch_fault;
@@ -92,7 +92,7 @@ ssize_t pwrite(int file, const void *data, size_t size, off_t offset)
     if (fcntl(file, F_GETFL) & O_DSYNC) stall(file);
     int fault = size >= 4 && memcmp(data, "mcJ1", 4) == 0 ? read_orders().batch_fault : SOUND;
     if (fault == SHORT_WRITE) return 0;
-    if (fault == SYNC_WITHOUT_ROOM) next(file, data, size, offset);
+    if (fault == SYNC_WITHOUT_SPACE) next(file, data, size, offset);
     if (fault != SOUND) return errno = fault == IO_ERROR ? EIO : ENOSPC, -1;
     return refuses(file) ? -1 : next(file, data, size, offset);
 }

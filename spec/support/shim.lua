@@ -17,7 +17,7 @@ local cluster = require "support.cluster"
 local M = {}
 local library
 
-local BATCH_FAULTS = { no_room = 1, short_write = 2, io_error = 3, sync_without_room = 4 }
+local BATCH_FAULTS = { no_space = 1, short_write = 2, io_error = 3, sync_without_space = 4 }
 
 -- The path of the library; or nil, why: there is no compiler, or the system has no LD_PRELOAD.
 function M.library()

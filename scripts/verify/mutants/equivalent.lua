@@ -3,15 +3,15 @@
 -- kills after all, or that names what is not there any more, is reported.
 local MEMORY = "only when memory grows, or how much; what is in it is the same"
 local EQUAL = "for equal ones both ways give the same"
-local ROOM = "role and room were looked at in this turn: what refuses now is a leader that hands over"
+local CHECKED = "role and capacity were checked in this turn: only a leader in a transfer refuses now"
 local AGAIN = "what was not read as it stands is not written so either: the bytes differ, and are refused"
 local MOMENT = "the order of those of one time among each other changes nothing"
 local LOG_ONLY = "only what is said in the log depends on it"
 local AFRESH = "what a server thinks of its peers begins afresh when it campaigns or leads"
-local CALLERS = "every caller has looked: this holds for whoever calls next"
-local SPARE = "the array has a place for the server itself, which is not in it: no voter, and sent nothing"
+local CALLERS = "every caller has checked this already; the condition protects future callers"
+local SPARE = "the array has a slot for the server itself, which is not in it: no voter, and sent nothing"
 local HANDED = "no change is taken meanwhile, and what ends a joint configuration keeps its voters"
-local MADE = "whoever asks has it decoded, or built by configuration.c: both refuse such; this guards raft.h"
+local MADE = "whoever asks has it decoded, or built by configuration.c: both refuse such; this protects raft.h"
 local SPEED = "a shortcut: the long way finds nothing to do"
 local WHOLE = "admin_request_read has checked that the arguments are exactly one whole value"
 local ELECTED = "a leader's term and leader change only after it has stepped down"
@@ -40,9 +40,9 @@ return {
   ["host/replica/apply.c next_entry bound: apply->held_bytes < READ_AHEAD_BYTES / 2"] =
     "the next piece is asked for one entry sooner or later, at exactly that many bytes",
   ["host/replica/apply.c apply_new remove: entry->type >= RAFT_ENTRY_TYPES"] =
-    "entry.c and wire decode no such type: a newer program's entry ends the node before; this guards the table",
+    "entry.c and wire decode no such type: a newer program's entry ends the node before; this protects the table",
   ["host/replica/apply.c apply_new bound: entry->type >= RAFT_ENTRY_TYPES"] =
-    "entry.c and wire decode no such type: a newer program's entry ends the node before; this guards the table",
+    "entry.c and wire decode no such type: a newer program's entry ends the node before; this protects the table",
   ["host/core/answer.c admin_request_read remove: mp_read_array(&reader, &count)"] =
     "what is no list has no two elements",
   ["host/core/answer.c admin_request_read remove: mp_read_string(&reader, action)"] =
@@ -96,13 +96,13 @@ return {
     "the core asks the same",
   ["host/core/core.c host_fatal never: host->dead"] = "a dead host ignores all calls, and its loops end",
   ["host/requests/host.c update_ready remove: host_runs(host)"] =
-    "host_ready asks whether it stops or is dead; a blank one has no leader",
+    "host_ready asks whether it stops or is dead; an uninitialized one has no leader",
   ["host/requests/host.c update_ready remove: host->stop.stage == STOP_NONE"] = "host_ready asks the same",
   ["host/requests/host.c update_ready remove: able"] = "until it is able, what was noted is noted anew each time",
   ["host/members/policy.c policy_read_action remove: mp_read_array(reader, &two)"] =
     "what is no list has no two elements",
   ["host/members/policy_view.c peer_status bound: i < status->peer_count"] =
-    "the place behind the last peer bears the id of nobody who is looked for: all of them but the leader are peers",
+    "the slot after the last peer never has the wanted id: all servers but the leader are peers",
   ["host/members/policy_view.c write_server bound: last > match"] = EQUAL,
   ["host/replica/propose.c propose_turn remove: host_runs(host)"] = "a proposal cannot end the node",
   ["host/replica/propose.c propose_commands never: host->dead"] = "a proposal cannot end the node",
@@ -118,7 +118,7 @@ return {
     "what is not there is empty, and no map",
   ["host/requests/effects.c on_role negate: host->role == RAFT_LEADER"] = LOG_ONLY,
   ["host/core/waiters.c heap_up remove: before(waiter, waiters->heap[(index - 1) / 2])"] =
-    "whoever is added or moved sinks to its place right after",
+    "a waiter that is added or moved sinks to its position right after",
   ["host/requests/effects.c on_role negate: !raft_id_equal(&host->leader, &effect->role.leader) || host->term != " ..
     "effect->role.term"] = LOG_ONLY,
   ["host/requests/effects.c effects_carry_out remove: !host->dead"] = "no effect ends the node while it is carried out",
@@ -142,8 +142,8 @@ return {
   ["host/members/bootstrap.c bootstrap_wakes_us remove: !raft_id_none(&bootstrap->target)"] =
     "until a member is known that can be asked, there is no time to ask at",
   ["host/replica/propose.c batch_accepted never: !waiter_is_deduplicated(waiter)"] = MEMORY,
-  ["host/replica/propose.c batch_refused remove: code == ERROR_NOT_LEADER"] = ROOM,
-  ["host/replica/propose.c batch_refused invert: code == ERROR_NOT_LEADER"] = ROOM,
+  ["host/replica/propose.c batch_refused remove: code == ERROR_NOT_LEADER"] = CHECKED,
+  ["host/replica/propose.c batch_refused invert: code == ERROR_NOT_LEADER"] = CHECKED,
   ["host/replica/propose.c batch_refused remove: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
   ["host/replica/propose.c batch_refused invert: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
   ["host/replica/propose.c batch_refused remove: temporary"] =
@@ -261,7 +261,7 @@ return {
   ["raft/log.c raft_log_slice bound: last - first + 1 < until_wrap"] = EQUAL,
   ["raft/reads.c raft_advance_reads bound: reads->asked.count > 0"] = "where nothing is asked nothing is answered",
   ["raft/raft.c on_receive bound: (size_t)message->type >= sizeof rows / sizeof *rows"] =
-    "wire decodes no such type; this guards the table",
+    "wire decodes no such type; this protects the table",
   ["raft/election.c goes_before bound: a->priority > b->priority"] = "the priorities differ here",
   ["raft/election.c goes_before bound: strcmp(one->text, other->text) < 0"] = "no server is compared with itself",
   ["raft/raft.c trim_unneeded bound: unneeded > SPARE_ENTRIES"] = EQUAL,
@@ -280,11 +280,11 @@ return {
   ["raft/reads.c raft_advance_reads remove: reads->asked.count > 0"] = "where nothing is asked nothing is answered",
   ["raft/reads.c raft_advance_reads never: raft->role != RAFT_LEADER"] = CALLERS,
   ["raft/raft.c on_receive remove: (size_t)message->type >= sizeof rows / sizeof *rows"] =
-    "wire decodes no such type; this guards the table",
-  ["raft/raft.c on_receive remove: !rows[message->type].handle"] = "wire decodes no such type; this guards the table",
+    "wire decodes no such type; this protects the table",
+  ["raft/raft.c on_receive remove: !rows[message->type].handle"] = "wire decodes no such type; this protects the table",
   ["raft/raft.c on_receive never: (size_t)message->type >= sizeof rows / sizeof *rows || " ..
     "!rows[message->type].handle"] =
-    "wire decodes no such type; this guards the table",
+    "wire decodes no such type; this protects the table",
   ["raft/raft.c raises remove: message->vote.pre"] =
     "a granted vote is for a term one has asked in, which was durable: it is not higher than one's own",
   ["raft/leader.c refused remove: !probing"] = "what is answered was sent: its prev_index is below next",

@@ -2,7 +2,7 @@
 --
 -- In a form, a word in lower case is drawn from the pool of that name (words.lua), and other words stand for
 -- themselves. (a|b) is a choice, [a|b] a choice that may be left out, and {a} is repeated one to three times.
--- `$pool` is the same word each time. `;` separates requests, such as a witness (judge.lua) from the request after it.
+-- `$pool` is the same word each time. `;` separates requests, such as a probe (judge.lua) from the request after it.
 local RANGE_OPTIONS = " [WITHSCORES] [LIMIT index index]"
 local COMBINE = "(1 zset|2 zset (zset|set)|3 zset zset (zset|set)|index zset zset)"
 local WEIGH = " [WEIGHTS score score|WEIGHTS {score}] [AGGREGATE (SUM|MIN|MAX)]"

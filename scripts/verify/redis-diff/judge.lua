@@ -49,8 +49,8 @@ end
 
 -- The previous reply lists what there is to choose from, with a value after each name if `width` is 2.
 local function chosen_from(width)
-  return function(theirs, ours, request, witness)
-    local all, there, seen, chosen = flat(witness), {}, {}, flat(ours.value)
+  return function(theirs, ours, request, probe)
+    local all, there, seen, chosen = flat(probe), {}, {}, flat(ours.value)
     for i = 1, #all, width do there[all[i]] = all[i + width - 1] end
     for i = 1, #chosen, request[4] and 2 or 1 do
       local name = chosen[i]
@@ -65,10 +65,10 @@ end
 rules.RANDOMKEY, rules.SPOP, rules.SRANDMEMBER = chosen_from(1), chosen_from(1), chosen_from(1)
 rules.HRANDFIELD, rules.ZRANDMEMBER = chosen_from(2), chosen_from(2)
 
--- Without an order of its own, or between equal weights, members are listed in any order. The witness is their TYPE.
-function rules.SORT(theirs, ours, _, witness) return witness and witness.ok == "set" and same_size(theirs, ours) end
-function rules.SORT_RO(theirs, ours, request, witness)
-  return witness and (witness.ok == "set" or witness.ok == "zset") and any_order(theirs, ours, request)
+-- Without an order of its own, or between equal weights, members are listed in any order. The probe is their TYPE.
+function rules.SORT(theirs, ours, _, probe) return probe and probe.ok == "set" and same_size(theirs, ours) end
+function rules.SORT_RO(theirs, ours, request, probe)
+  return probe and (probe.ok == "set" or probe.ok == "zset") and any_order(theirs, ours, request)
 end
 
 local function near(a, b, unit)
@@ -82,8 +82,8 @@ for name, unit in pairs { TTL = 1000, PTTL = 1, EXPIRETIME = 1000, PEXPIRETIME =
   end
 end
 
--- Redis also counts keys that have expired, until it has collected them. The witness lists the others.
-function rules.DBSIZE(theirs, ours, _, witness) return ours.value == #witness and theirs.value > ours.value end
+-- Redis also counts keys that have expired, until it has collected them. The probe lists the others.
+function rules.DBSIZE(theirs, ours, _, probe) return ours.value == #probe and theirs.value > ours.value end
 
 -- Only the line of a syntax error is the same.
 for name in ("EVAL EVAL_RO SCRIPT"):gmatch "%S+" do
@@ -130,10 +130,10 @@ local function elements(bytes)
   return list
 end
 
-local function agree(theirs, ours, request, witness)
+local function agree(theirs, ours, request, probe)
   request = request.relays or request
   local rule = rules[request[1]]
-  return theirs.bytes == ours.bytes or rule and rule(theirs, ours, request, witness)
+  return theirs.bytes == ours.bytes or rule and rule(theirs, ours, request, probe)
 end
 
 -- Takes a list of requests and the two lists of their replies. Returns the first request whose replies disagree, its

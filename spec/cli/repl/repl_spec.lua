@@ -47,9 +47,9 @@ describe("an input", function()
     assert.is_nil(made)
     assert.same({ "syntax error near 'b'", 7, 1 }, { reader.split_position(problem) })
     assert.same({ "a plain text" }, { reader.split_position "a plain text" })
-    for text, said in pairs { ["1 +"] = "unexpected symbol near <eof>", [")"] = "unexpected symbol near ')'",
+    for text, wanted in pairs { ["1 +"] = "unexpected symbol near <eof>", [")"] = "unexpected symbol near ')'",
       ["not x y"] = "<eof> expected near 'y'", ["x = ="] = "unexpected symbol near '='" } do
-      assert.equal(said, (reader.split_position(select(2, reader.compile(text, {}, 1)))))
+      assert.equal(wanted, (reader.split_position(select(2, reader.compile(text, {}, 1)))))
     end
     assert.equal("b", reader.line("a\nb\nc", 2))
     assert.is_true(reader.is_empty "  -- nothing\n")

@@ -38,7 +38,7 @@ function fsm.commands.add(state, command, ctx)
   return state.counts[command.key].count
 end
 function fsm.queries.get(state, query) return state.counts[query.key] and state.counts[query.key].count end
-function fsm.queries.tell(state) return { migrated = state.migrated, from = state.from } end
+function fsm.queries.migration(state) return { migrated = state.migrated, from = state.from } end
 function fsm.migrate(state, from)
   state.counts, state.migrated, state.from = {}, count(state.items), from
   for key, items in pairs(state.items) do state.counts[key] = { count = items, at = 0 } end
@@ -85,7 +85,7 @@ end
 
 local function field(text, name) return text and text:match('"' .. name .. '":"?([^",}]*)') end
 
--- The same index, the same chain of results and the same state on all of them.
+-- Waits until these nodes have the same index, the same chain of results and the same state.
 local function agree(c, names)
   cluster.eventually("all nodes agree", function()
     local first, told
@@ -168,9 +168,9 @@ describe("another version of the app, in a cluster of three", function()
     assert.is_nil(work.wrong)
     assert.is_true(work.count >= 300, work.count)
 
-    local tell = c:http(leader, "GET", "/v1/query/tell").body
-    assert.matches('"from":1', tell)
-    assert.is_true(tonumber(field(tell, "migrated")) >= 150, tell)
+    local migration = c:http(leader, "GET", "/v1/query/migration").body
+    assert.matches('"from":1', migration)
+    assert.is_true(tonumber(field(migration, "migrated")) >= 150, migration)
     local connection = c:client "n4"
     for key, count in pairs(work.done) do
       assert.equal(1, count)
@@ -191,7 +191,7 @@ describe("another version of the app, in a cluster of three", function()
     agree(c, c.names)
     for _, name in ipairs(c.names) do
       assert.equal("new", c:http(name, "GET", "/new").body) -- from its snapshot, before anything else
-      assert.equal(tell, c:http(name, "GET", "/v1/query/tell").body)
+      assert.equal(migration, c:http(name, "GET", "/v1/query/migration").body)
     end
     cluster.remove(apps)
   end)
@@ -215,7 +215,7 @@ describe("another version of the app, in a cluster of three", function()
     text = expect.exit(0, cluster.execute(cluster.program, { "deploy", v2, "--addr", address, "-y" }))
     assert.is_truthy(text:find "deployed at index %d+: version 1 %-> 2" or text:find "runs this app already", text)
     agree(c, c.names)
-    assert.matches('"from":1', c:http(leader, "GET", "/v1/query/tell").body)
+    assert.matches('"from":1', c:http(leader, "GET", "/v1/query/migration").body)
     cluster.remove(apps)
   end)
 
@@ -253,7 +253,7 @@ describe("another version of the app, in a cluster of three", function()
     assert.equal(0, code, text)
     assert.matches("deployed at index %d+: .+ %(app %x+%)\n$", text)
     agree(c, alive)
-    assert.matches('"from":1', c:http(alive[1], "GET", "/v1/query/tell").body)
+    assert.matches('"from":1', c:http(alive[1], "GET", "/v1/query/migration").body)
     cluster.remove(apps)
   end)
 

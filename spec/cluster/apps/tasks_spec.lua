@@ -34,7 +34,7 @@ describe("a task", function()
   local function logs(c, name, pattern)
     cluster.eventually(name .. " logs " .. pattern, function() return c:log(name):find(pattern), c:log(name) end)
   end
-  local function said(c, name)
+  local function logged(c, name)
     local words = {}
     for word in c:log(name):gmatch "<<(.-)>>" do words[#words + 1] = word end
     return table.concat(words, ", ")
@@ -60,7 +60,7 @@ describe("a task", function()
     give "chosen"
     local old = cluster.eventually("a task blocks", function()
       for _, name in ipairs(c.names) do
-        if said(c, name):find "blocks" then return name end
+        if logged(c, name):find "blocks" then return name end
       end
     end)
     c:signal(old, "sigstop")
@@ -96,7 +96,7 @@ describe("a task", function()
     give "go"
     logs(c, "n1", "<<start 2>>")
     c:stop "n1"
-    assert.equal("start 1, end 1, start 2, end 2", said(c, "n1"))
+    assert.equal("start 1, end 1, start 2, end 2", logged(c, "n1"))
   end)
 
   cluster.it("that raises starts again after growing pauses, and shows in status and health", function()
@@ -112,7 +112,7 @@ describe("a task", function()
     cluster.eventually("it is done", function() return status(c, "n1"):find '"state":"done"' end)
     assert.matches("task bad: done %(errors: %d+; the last: api.lua:6.*\ntask good: running\n",
       printed("status", "--addr", c:address "n1"))
-    assert.equal("once", said(c, "n1"))
+    assert.equal("once", logged(c, "n1"))
     c:stop "n1"
     assert.matches("__close of a cancelled handler or task failed: [^\n]*cluster.propose waits", c:log "n1")
   end)

@@ -46,9 +46,9 @@ describe("timers in a cluster", function()
     command(old, "lease", '{"ms":600000,"expires":true}')
     at(old, "backup", old.folder .. "/backup")
     local c <close> = cluster.started { nodes = 1, app = APP }
-    local said = at(c, "restore", old.folder .. "/backup", "--yes")
+    local output = at(c, "restore", old.folder .. "/backup", "--yes")
     local state = get(c, "/v1/query/state")
-    assert.same({ 3, 23 }, { number(state, "rung"), (number(state, "late") or 0) // 3600000 }, said)
+    assert.same({ 3, 23 }, { number(state, "rung"), (number(state, "late") or 0) // 3600000 }, output)
     assert.same({ "false", 1 }, { get(c, "/v1/query/held"), number(c:status "n1", "pending") })
   end)
 

@@ -37,9 +37,9 @@ end
 api.routes["POST /both"] = function() return 200, { assert(add "first"), (assert(add "second")) } end
 api.routes["POST /either"] = function() return 200, { add "cheap" and "cheap" or assert(add "dear") and "dear" } end
 api.routes["POST /insist"] = function()
-  local sum = add "door"
-  if not sum then assert(not select(2, cluster.propose("refuse", { name = "door" }, { key = false }))) end
-  return 200, sum or assert(add "door")
+  local sum = add "handler"
+  if not sum then assert(not select(2, cluster.propose("refuse", { name = "handler" }, { key = false }))) end
+  return 200, sum or assert(add "handler")
 end
 api.routes["POST /next"] = function()
   return 200, assert(add(count "a" == 0 and "a" or "b"))
@@ -187,8 +187,8 @@ describe("with tokens and three nodes", function()
     end)
 
     cluster.it("does a command once that it has sent again by itself", function()
-      refuse("door", LIMITED)
-      for _ = 1, 2 do assert.equal("1", ask("ann", "POST /insist", "", key "door")) end
+      refuse("handler", LIMITED)
+      for _ = 1, 2 do assert.equal("1", ask("ann", "POST /insist", "", key "handler")) end
     end)
 
     cluster.it("is refused if a query has led it to another command", function()

@@ -5,7 +5,7 @@ local reader = require "support.reader"
 
 local FLAGS = { "--election-timeout-ms=300", "--heartbeat-ms=50", "--request-timeout-ms=3000" }
 
-local function wait_for_places(c, name)
+local function wait_for_addresses(c, name)
   local list = {}
   for i, id in ipairs(c.names) do list[i] = id .. " " .. c:address(id) end
   c:wait_for_members(name, table.concat(list, ", "), "address")
@@ -20,7 +20,7 @@ describe("a cluster of real processes", function()
     c:move "n3"
     c.nodes.n1.port, c.nodes.n2.port = c.nodes.n2.port, c.nodes.n1.port
     c:start()
-    wait_for_places(c, "n2")
+    wait_for_addresses(c, "n2")
     assert.equal("1", c:http("n3", "GET", "/kv/a").body)
     assert.is_truthy((c:log "n1" .. c:log "n2" .. c:log "n3"):find("n2 has moved", 1, true))
     cluster.eventually("n2 leads", function() -- n4 will know where it was at first
@@ -53,7 +53,7 @@ describe("a cluster of real processes", function()
     assert.equal(200, c:http("n2", "PUT", "/kv/b", "2").status)
     local health = c:http("n2", "GET", "/v1/health").body
     assert.is_truthy(health:find("another process with this id, at 127.0.0.1:" .. port, 1, true), health)
-    wait_for_places(c, "n1")
+    wait_for_addresses(c, "n1")
 
     -- Where n3 was there is a node of another cluster now, which is called every second.
     local function refusals()

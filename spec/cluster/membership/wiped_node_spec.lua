@@ -17,7 +17,7 @@ describe("a node whose data folder was wiped", function()
     for i = 1, 5 do
       assert.are.equal(200, assert(c:http(i % 2 == 0 and "n1" or "n2", "PUT", "/kv/b" .. i, "2")).status)
     end
-    -- With n3's vote worth nothing, the death of one more stops writes: it must not be counted.
+    -- With n3's vote worth nothing, the loss of one more node stops writes: it must not be counted.
     local leader = c:leader()
     local follower = leader == "n1" and "n2" or "n1"
     c:kill(follower)

@@ -122,7 +122,7 @@ local function talk(port, bytes, enough)
   return heard, closed
 end
 
--- Refusals that a node has noted since the last look.
+-- Refusals that a node has noted since the last call.
 local seen = {}
 local function denied(name)
   local count = 0
@@ -258,7 +258,7 @@ local function record(name, act, port)
   return table.concat(sent)
 end
 
--- The same by TLS with a key of a secret: what is decrypted. `enough` may also return more to send.
+-- Like `talk`, but over TLS with a key of a secret. Returns the plain text. `enough` may also return more to send.
 local function talk_tls(port, file, identity, plain, enough)
   local tls = assert(secure.read(file)):connect(identity)
   local socket, heard, why = uv.new_tcp(), "", nil

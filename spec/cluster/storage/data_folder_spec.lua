@@ -49,13 +49,13 @@ describe("a data folder", function()
     has(c, "n1", 1, 60)
   end)
 
-  -- A power loss just after a write leaves the mark as it was before that write.
+  -- A power loss just after a write leaves the watermark as it was before that write.
   local function lose_power_and_rot(c, name, write, ...)
     local data = c.nodes[name].data
-    local mark = cluster.read_file(data .. "/acknowledged")
+    local watermark = cluster.read_file(data .. "/acknowledged")
     put(c, name, write, write)
     c:kill(...)
-    cluster.write_file(data .. "/acknowledged", mark)
+    cluster.write_file(data .. "/acknowledged", watermark)
     local bytes = cluster.read_file(data .. "/journal-0")
     local padding = assert(bytes:find("v" .. write, 1, true)) + 1000
     cluster.write_file(data .. "/journal-0", bytes:sub(1, padding - 1) .. "\1" .. bytes:sub(padding + 1))
@@ -96,7 +96,7 @@ describe("a data folder", function()
     assert.matches("dropped the journal's last batch", c:log "n1")
   end)
 
-  cluster.it("whose mark is deleted says so, and the node follows a leader again", function()
+  cluster.it("whose watermark is deleted says so, and the node follows a leader again", function()
     local c <close> = cluster.started()
     put(c, "n1", 1, 5)
     c:kill "n2"

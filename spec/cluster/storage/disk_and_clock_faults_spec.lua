@@ -61,7 +61,7 @@ if not shim.library() then
 end
 
 describe("on a worst day", function()
-  cluster.it("a full disk makes the leader hand over, and it comes back by itself when there is room", function()
+  cluster.it("a full disk makes the leader step down, and it comes back by itself when there is space", function()
     local c <close> = started()
     local load <close> = history.start(c, { clients = 4, seed = 1 })
     load:enough(40)
@@ -79,8 +79,8 @@ describe("on a worst day", function()
     for _, event in ipairs(events(c, full, "disk_full,disk_recovered,leader")) do told[#told + 1] = event.type end
     assert.matches("disk_full .*disk_recovered", table.concat(told, " "))
     cluster.eventually("it is healthy again", function()
-      local now, said = health(c, leader)
-      return now == 0, said
+      local now, output = health(c, leader)
+      return now == 0, output
     end)
     load:enough(40)
     load:finish()
@@ -135,10 +135,10 @@ describe("on a worst day", function()
     end
     for _, name in ipairs(c.names) do shim.set(c, name, { full = true }) end
     local follower = c.names[1] == leader and c.names[2] or c.names[1]
-    assert.same({ 507, "commit_unknown" }, { put(follower) }) -- the others had it, and may store it once there is room
+    assert.same({ 507, "commit_unknown" }, { put(follower) }) -- the others had it, and may store it once there is space
     for _, name in ipairs(c.names) do assert.same({ 507, "disk_full" }, { put(name) }) end
     for _, name in ipairs(c.names) do shim.set(c, name, {}) end
-    cluster.eventually("there is room again", function() return put(leader) == 200 end)
+    cluster.eventually("there is space again", function() return put(leader) == 200 end)
   end)
 
   -- The shim holds a write back only if its file has O_DSYNC.
@@ -156,7 +156,7 @@ describe("on a worst day", function()
     cluster.eventually("it is committed", function() return assert(c:http("n1", "GET", "/kv/a")).body == "late" end)
   end)
 
-  for fault, what in pairs { no_room = "finds no room", short_write = "is written short" } do
+  for fault, what in pairs { no_space = "finds no space", short_write = "is written short" } do
     cluster.it("a batch that " .. what .. " goes to the database", function()
       local c <close> = cluster.started { nodes = 1, wrap = shim.wrap }
       warm(c)
@@ -170,7 +170,7 @@ describe("on a worst day", function()
     end)
   end
 
-  for fault, what in pairs { io_error = "an I/O error", sync_without_room = "a sync that finds no room" } do
+  for fault, what in pairs { io_error = "an I/O error", sync_without_space = "a sync that finds no space" } do
     cluster.it("a batch that meets " .. what .. " stops the node", function()
       local c <close> = cluster.started { nodes = 1, wrap = shim.wrap }
       warm(c)

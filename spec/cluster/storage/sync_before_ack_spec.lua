@@ -66,15 +66,15 @@ local function traced(c, name, program, arguments)
 end
 
 describe("an idle node", function()
-  cluster.it("syncs its mark after the journal's last batch", function()
+  cluster.it("syncs its watermark after the journal's last batch", function()
     local c <close> = cluster.started { nodes = 1, wrap = traced }
     for i = 1, 40 do assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/k", "value-" .. i)).status) end
-    cluster.eventually("the mark is synced", function()
+    cluster.eventually("the watermark is synced", function()
       local calls = strace.read(c.folder .. "/n1.strace")
       local written, file_kind = synced_at(calls, "value-40")
       for _, call in ipairs(file_kind == "journal" and calls or {}) do
-        local of_mark = call.path and call.path:find "/acknowledged$"
-        if of_mark and call.name:find "sync$" and call.began >= written then return true end
+        local of_watermark = call.path and call.path:find "/acknowledged$"
+        if of_watermark and call.name:find "sync$" and call.began >= written then return true end
       end
     end)
   end)

@@ -65,7 +65,7 @@ describe("a silent server", function()
     local w <close> = world.cluster()
     w.n1.events = {}
     w:isolate "n3"
-    assert.equal("ok", (w.n1:order("remove", { id = "n3" })))
+    assert.equal("ok", (w.n1:run_admin("remove", { id = "n3" })))
     w:advance(5000)
     assert.same({}, w.n1:told_of "peer_lost")
   end)

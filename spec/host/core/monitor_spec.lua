@@ -359,7 +359,7 @@ describe("a leader", function()
     assert.equal(1, #w.n1:told_of "peer_lost")
   end)
 
-  it("watches again in each term: what it knew of a former one is not silence", function()
+  it("watches again in each term: what it knew of an earlier one is not silence", function()
     local w <close> = world.cluster()
     w:isolate "n1"
     w:advance(20 * ELECTION_MS)

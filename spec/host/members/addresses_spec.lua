@@ -45,8 +45,8 @@ local function crash(w, ...)
 end
 
 -- What `node` answers to n2 with these changes: "ok", or the code and text of a refusal.
-local function hears(node, said, changes)
-  local hello = merged(said, changes)
+local function hears(node, sent, changes)
+  local hello = merged(sent, changes)
   local ok, code, text = node.host:receive_hello(hello)
   return ok and "ok" or code, text
 end
@@ -64,9 +64,9 @@ end
 
 -- The answer of n1 to a hello with these changes, and how often it tells its transport.
 local function n1_hears(w, id, changes)
-  local said, told = w[id].host:hello(), w.n1.peers_told
-  for k, v in pairs(changes or {}) do said[k] = v end
-  local _, code, text = w.n1.host:receive_hello(said)
+  local sent, told = w[id].host:hello(), w.n1.peers_told
+  for k, v in pairs(changes or {}) do sent[k] = v end
+  local _, code, text = w.n1.host:receive_hello(sent)
   return (code or "ok") .. " " .. w.n1.peers_told - told, text
 end
 
@@ -240,10 +240,10 @@ describe("members that move", function()
     w:add("n4", { address = address(5004), join = { w.peers[1] } }):start()
     w:connect("n4", "n1")
     w:settle()
-    local said = w.n1.host:hello()
+    local sent = w.n1.host:hello()
     for number = 10, 60 do
-      said.id, said.incarnation, said.address, said.member_until = "m" .. number, number, address(6000 + number), 99
-      assert.is_true(w.n4.host:receive_hello(said))
+      sent.id, sent.incarnation, sent.address, sent.member_until = "m" .. number, number, address(6000 + number), 99
+      assert.is_true(w.n4.host:receive_hello(sent))
     end
     assert.equal(3 + 51, #w.n4.peers)
   end)
@@ -288,10 +288,10 @@ describe("a second process with the data of a member", function()
   it("is found out at the same address, too, as both go on speaking; a restart is not taken for that", function()
     local w <close> = world.cluster()
     local first = w.n2.host:hello()
-    for life = 70, 90 do -- the last words of one that died may arrive after the first ones of the next
-      assert.equal("ok", (hears(w.n3, first, { boot_id = life })))
-      assert.equal("ok", (hears(w.n3, first, { boot_id = life - 1 })))
-      assert.equal("ok", (hears(w.n3, first, { boot_id = life })))
+    for boot_id = 70, 90 do -- the last words of one that died may arrive after the first ones of the next
+      assert.equal("ok", (hears(w.n3, first, { boot_id = boot_id })))
+      assert.equal("ok", (hears(w.n3, first, { boot_id = boot_id - 1 })))
+      assert.equal("ok", (hears(w.n3, first, { boot_id = boot_id })))
     end
     assert.equal("ok", (hears(w.n3, first)))
     for _ = 1, 4 do
@@ -373,7 +373,7 @@ describe("a restarted node", function()
     assert.equal("ok 0", (n1_hears(w, "n2")))
   end)
 
-  it("tries its former address for 10 s", function()
+  it("tries its previous address for 10 s", function()
     local w <close> = restarted { address = at(6001), peers = {} }
     for _, step in ipairs { { 9999, "5002 5003 5001" }, { 1, "5002 5003" } } do
       w:pass(step[1])

@@ -266,13 +266,13 @@ describe("a wiped node", function()
       local w <close> = world.new { nodes = 2 }
       w.n1:start()
       w.n2:start()
-      local blank = w.n2.host:hello()
+      local uninitialized = w.n2.host:hello()
       w:connect_all()
       w:settle()
       w.n1:crash()
       w.n1:wipe()
       w.n1:start()
-      assert(w.n1.host:receive_hello(blank)) -- late: it is from before n2 became a member
+      assert(w.n1.host:receive_hello(uninitialized)) -- late: it is from before n2 became a member
       assert.are.equal(1, #w.n1.writes)
       local t = w.n1:submit("x", { timeout_ms = 2000 })
       if full then w.n1:refuse() end
@@ -324,7 +324,7 @@ describe("a wiped node", function()
     w:advance(20000)
     assert.are.equal("timeout", w.n1:answer(t))
     assert.is_false(w.n1.host:is_leader())
-    -- The same with the incarnation that is known shows that it was this and nothing else.
+    -- With the known incarnation it works, so the incarnation was the only cause.
     w.n1.heard.n3.incarnation = w.n1.heard.n3.incarnation - 1
     w:elect "n1"
   end)
@@ -336,13 +336,13 @@ describe("a stranger", function()
     w:bootstrap()
     local other <close> = world.new { nodes = 2 }
     other:bootstrap()
-    local said = other.n2.host:hello()
-    local text = expect.failure("id_mismatch", w.n1.host:receive_hello(said))
+    local sent = other.n2.host:hello()
+    local text = expect.failure("id_mismatch", w.n1.host:receive_hello(sent))
     assert.is_truthy(text:find("cluster", 1, true))
-    local blank <close> = world.new { nodes = 2 }
-    blank:add("n7", { address = "127.0.0.1:5007", peers = { "127.0.0.1:5007", w.peers[1] } }):start()
-    expect.failure("id_mismatch", blank.n7.host:receive_hello(w.n1.host:hello()))
-    assert.are.equal(0, #blank.n7.writes)
+    local uninitialized <close> = world.new { nodes = 2 }
+    uninitialized:add("n7", { address = "127.0.0.1:5007", peers = { "127.0.0.1:5007", w.peers[1] } }):start()
+    expect.failure("id_mismatch", uninitialized.n7.host:receive_hello(w.n1.host:hello()))
+    assert.are.equal(0, #uninitialized.n7.writes)
   end)
 
   it("that is uninitialized and not a member is refused by a member", function()
@@ -417,28 +417,28 @@ describe("an uninitialized node", function()
 
   it("names both lists where they differ, with commas, and says it once for each who has another", function()
     local w <close> = two()
-    local said = w.n2.host:hello()
-    said.peers_hash = said.peers_hash + 1
+    local sent = w.n2.host:hello()
+    sent.peers_hash = sent.peers_hash + 1
     for _ = 1, 2 do
-      local _, code, text = w.n1.host:receive_hello(said)
+      local _, code, text = w.n1.host:receive_hello(sent)
       assert.equal("id_mismatch", code)
       assert.truthy(text:find("n1 has 127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003)", 1, true), text)
     end
     assert.equal(1, w.n1:logged "differ")
-    said.address = "127.0.0.1:5999"
-    for _ = 1, 2 do assert.is_nil(w.n1.host:receive_hello(said)) end
+    sent.address = "127.0.0.1:5999"
+    for _ = 1, 2 do assert.is_nil(w.n1.host:receive_hello(sent)) end
     assert.equal(2, w.n1:logged "differ")
-    said.id = "n1x"
-    said.address = "127.0.0.1:5002"
-    assert.is_nil(w.n1.host:receive_hello(said))
+    sent.id = "n1x"
+    sent.address = "127.0.0.1:5002"
+    assert.is_nil(w.n1.host:receive_hello(sent))
     assert.equal(3, w.n1:logged "differ")
   end)
 
   it("does not take in an address that is not on the list, whatever list that has", function()
     local w <close> = two()
-    local said = w.n2.host:hello()
-    said.address = "127.0.0.1:5999"
-    local _, code, text = w.n1.host:receive_hello(said)
+    local sent = w.n2.host:hello()
+    sent.address = "127.0.0.1:5999"
+    local _, code, text = w.n1.host:receive_hello(sent)
     assert.equal("id_mismatch", code)
     assert.truthy(text:find("differ", 1, true))
   end)
@@ -446,9 +446,9 @@ describe("an uninitialized node", function()
   it("complains of the list before it complains of an id", function()
     local w <close> = two()
     assert(w:hello("n2", "n1"))
-    local said = w.n2.host:hello()
-    said.address, said.peers_hash = w.peers[3], said.peers_hash + 1
-    local _, _, text = w.n1.host:receive_hello(said)
+    local sent = w.n2.host:hello()
+    sent.address, sent.peers_hash = w.peers[3], sent.peers_hash + 1
+    local _, _, text = w.n1.host:receive_hello(sent)
     assert.truthy(text:find("--peers that differ", 1, true))
   end)
 
@@ -492,13 +492,13 @@ describe("an uninitialized node", function()
     w.n2:crash()
     w.n2.disk.cluster, w.n2.disk.configuration = 0, ""
     w.n2:start()
-    local said = w.n1.host:hello()
+    local sent = w.n1.host:hello()
     local function refused(change)
-      local hello = merged(said, change)
+      local hello = merged(sent, change)
       local _, code = w.n2.host:receive_hello(hello)
       return code
     end
-    assert.equal("bad_request", refused { cluster = said.cluster + 1 })
+    assert.equal("bad_request", refused { cluster = sent.cluster + 1 })
     assert.equal("bad_request", refused { configuration = "" })
     local text = "no configuration"
     assert.equal("bad_request", refused { configuration = text, cluster = base.hash(text) })
@@ -538,9 +538,9 @@ end)
 describe("a member", function()
   it("does not take another for itself", function()
     local w <close> = cluster()
-    local said = w.n2.host:hello()
-    said.id = "n1"
-    local _, code = w.n1.host:receive_hello(said)
+    local sent = w.n2.host:hello()
+    sent.id = "n1"
+    local _, code = w.n1.host:receive_hello(sent)
     assert.equal("id_mismatch", code)
   end)
 
@@ -555,19 +555,19 @@ end)
 describe("a server that the configuration does not name yet", function()
   it("may say hello and speak, if it is of the cluster", function()
     local w <close> = cluster()
-    local said = w.n2.host:hello()
-    said.id, said.incarnation, said.address = "n9", 99, "127.0.0.1:5009"
-    local _, was = w.n1.host:receive_hello(said)
+    local sent = w.n2.host:hello()
+    sent.id, sent.incarnation, sent.address = "n9", 99, "127.0.0.1:5009"
+    local _, was = w.n1.host:receive_hello(sent)
     assert.equal("removed", was) -- it says that it was a member once
-    said.member_until, said.term = 0, said.term + 1 -- a later leader has let it in
-    assert(w.n1.host:receive_hello(said))
-    w.n1.host:forwarded({ id = "n9", incarnation = 99, cluster = said.cluster }, 7, { kind = "command", body = "x" })
+    sent.member_until, sent.term = 0, sent.term + 1 -- a later leader has let it in
+    assert(w.n1.host:receive_hello(sent))
+    w.n1.host:forwarded({ id = "n9", incarnation = 99, cluster = sent.cluster }, 7, { kind = "command", body = "x" })
     assert.equal(1, w.n1.host:status().waiting)
-    said.cluster, said.lua_release = 0, "5.4.6"
-    local _, code = w.n1.host:receive_hello(said)
+    sent.cluster, sent.lua_release = 0, "5.4.6"
+    local _, code = w.n1.host:receive_hello(sent)
     assert.equal("id_mismatch", code)
-    said.format_level = 0
-    _, code = w.n1.host:receive_hello(said)
+    sent.format_level = 0
+    _, code = w.n1.host:receive_hello(sent)
     assert.equal("version", code)
   end)
 end)

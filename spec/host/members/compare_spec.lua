@@ -65,7 +65,7 @@ describe("a node that is asked for its hash", function()
 
   it("knows none from before the snapshot that it started from", function()
     local w <close>, node = cluster "n2"
-    node:order "snapshot"
+    node:run_admin "snapshot"
     node:restart()
     w:connect_all()
     node.held = true
@@ -204,7 +204,7 @@ describe("a node with another hash than a voter", function()
   it("is not outvoted during a change of membership", function()
     local w <close>, node = cluster("n1", { nodes = 4 })
     w:isolate "n1"
-    node:order("demote", { id = "n3", force = true })
+    node:run_admin("demote", { id = "n3", force = true })
     support.outvote(node)
     assert.equal("disputed", consistency(node))
   end)
@@ -252,11 +252,11 @@ describe("what a member says of itself", function()
 end)
 
 describe("an operator's choice", function()
-  local function choose(node, id) return (node:order("choose", { id = id })) end
+  local function choose(node, id) return (node:run_admin("choose", { id = id })) end
 
   it("needs a dispute among voters, and a voter that is heard and may be right", function()
     local _ <close>, node = cluster("n1", { nodes = 4 })
-    assert.equal("ok", node:order("demote", { id = "n4" }))
+    assert.equal("ok", node:run_admin("demote", { id = "n4" }))
     answer(node, "n4", WRONG)
     assert.same({ "not_found", "not_found" }, { choose(node, "n9"), choose(node, "n4") })
     assert.equal("conflict", choose(node, "n1"))
@@ -302,8 +302,8 @@ describe("a node that does not trust its state", function()
     w:advance(100)
     assert.same({ "timeout", "unavailable", "ok" }, { node:answer(command), node:answer(query), (node:told(change)) })
     assert.equal("unavailable", node:request "x")
-    assert.equal("unavailable", node:order("deploy", { bundle = "version 2" }))
-    assert.equal("ok", node:order("config", { state_bytes_max = 1 << 30 }))
+    assert.equal("unavailable", node:run_admin("deploy", { bundle = "version 2" }))
+    assert.equal("ok", node:run_admin("config", { state_bytes_max = 1 << 30 }))
   end)
 
   it("forwards its clients' requests once it has diverged, except stale queries and snapshots", function()
@@ -312,7 +312,7 @@ describe("a node that does not trust its state", function()
     local snapshot = node:admin "snapshot"
     w:settle()
     support.outvote(node)
-    assert.same({ "unavailable", "unavailable" }, { node:answer(snapshot), (node:order "snapshot") })
+    assert.same({ "unavailable", "unavailable" }, { node:answer(snapshot), (node:run_admin "snapshot") })
     assert.equal("unavailable", node:request("q", { kind = "query", stale = true }))
     assert.equal("ok done 4 x", node:request("x", { stale = true }))
     assert.equal("ok answer 4 q", node:request("q", { kind = "query" }))
@@ -320,7 +320,7 @@ describe("a node that does not trust its state", function()
     node:turn()
     assert.equal("not_leader", w:take(function(p) return p.request_id == 77 end)[1].code)
     node.held = false
-    w.n1:order("transfer", { id = "n2" })
+    w.n1:run_admin("transfer", { id = "n2" })
     assert.same({ "leader", 1 }, { w.n1.role, w.n1.term })
   end)
 
@@ -329,7 +329,7 @@ describe("a node that does not trust its state", function()
     w:kill "n2"
     write(w, 3)
     w:advance(3000)
-    node:order "snapshot"
+    node:run_admin "snapshot"
     node.held = true
     w.n2:start()
     w:connect_all()
@@ -347,7 +347,7 @@ describe("a node that does not trust its state", function()
   it("hands the lead to a voter that is heard and has not diverged", function()
     for seed = 1, 4 do
       local w <close>, node = cluster("n1", { nodes = 5, n1 = { seed = seed } })
-      node:order("demote", { id = "n4" })
+      node:run_admin("demote", { id = "n4" })
       answer(node, "n5", WRONG)
       say(node, "n3", { diverged = 1 })
       say(node, "n4", { chosen = "n5" })

@@ -23,11 +23,11 @@ end
 
 -- An uninitialized node that is to join says hello to `node`: nothing of it is there but what it says.
 local function greets(node, id, fields)
-  local said = node.host:hello()
-  said.id, said.incarnation, said.cluster, said.joining = id, 7, 0, true
-  said.address, said.member_until, said.configuration = "127.0.0.1:6001", 0, ""
-  for k, v in pairs(fields or {}) do said[k] = v end
-  return node.host:receive_hello(said)
+  local sent = node.host:hello()
+  sent.id, sent.incarnation, sent.cluster, sent.joining = id, 7, 0, true
+  sent.address, sent.member_until, sent.configuration = "127.0.0.1:6001", 0, ""
+  for k, v in pairs(fields or {}) do sent[k] = v end
+  return node.host:receive_hello(sent)
 end
 
 -- What `node` answers to a request of somebody outside; nil: nothing.
@@ -46,11 +46,11 @@ end
 -- A change of membership that changes nobody's address.
 local function change(w)
   w.changes = (w.changes or 0) + 1
-  assert.equal("ok", (w.n1:order("priority", { id = "n1", priority = w.changes })))
+  assert.equal("ok", (w.n1:run_admin("priority", { id = "n1", priority = w.changes })))
 end
 
 local function remove(w, id)
-  assert.equal("ok", (w.n1:order("remove", { id = id })))
+  assert.equal("ok", (w.n1:run_admin("remove", { id = id })))
 end
 
 describe("a node that was let in and removed before it heard of either", function()
@@ -69,7 +69,7 @@ describe("a node that was let in and removed before it heard of either", functio
     end
     assert.are.equal(4, #w.n1.host:members())
     assert.are.equal(0, n4.disk.cluster)
-    assert.are.equal("ok", (w.n1:order("remove", { id = "n4" })))
+    assert.are.equal("ok", (w.n1:run_admin("remove", { id = "n4" })))
     assert.are.equal(3, #w.n1.host:members())
     w:advance(5000) -- at the latest after four election timeouts it asks again
     assert.are.equal(w.n1.disk.cluster, n4.disk.cluster)
@@ -79,8 +79,8 @@ end)
 
 describe("a node that was let in, and removed before it stored a term", function()
   local function hello(w, fields)
-    local said = { cluster = w.n1.disk.cluster, joining = false, term = 0, leads_until = 0 }
-    local ok, code = greets(w.n1, "n4", merged(said, fields))
+    local sent = { cluster = w.n1.disk.cluster, joining = false, term = 0, leads_until = 0 }
+    local ok, code = greets(w.n1, "n4", merged(sent, fields))
     w:settle()
     return ok or code
   end
@@ -146,7 +146,8 @@ describe("a guest", function()
 
   it("that was let in and has not heard of it may ask again; one with other data under its id may not", function()
     local w <close> = cluster()
-    assert.equal("ok", (w.n1:order("add", { id = "n4", address = "127.0.0.1:6001", incarnation = 7, learner = true })))
+    assert.equal("ok",
+      (w.n1:run_admin("add", { id = "n4", address = "127.0.0.1:6001", incarnation = 7, learner = true })))
     assert.equal("not_leader", asks(w.n2, { id = "n4" }))
     assert.is_nil(asks(w.n2, { id = "n4", incarnation = 8 }))
   end)
@@ -221,7 +222,7 @@ describe("a guest", function()
     assert.equal("n2 5002, n3 5003, n4 5004, n5 5005", calls(w.n1)) -- to be told so
     w.n4:crash()
     w:lose("n1", "n4")
-    assert.equal("ok", (w.n1:order("address", { id = "n4", address = "127.0.0.1:6004" })))
+    assert.equal("ok", (w.n1:run_admin("address", { id = "n4", address = "127.0.0.1:6004" })))
     assert.equal("n2 5002, n3 5003, n4 6004, n5 5005", calls(w.n1))
   end)
 end)
@@ -264,7 +265,8 @@ describe("a server that an operator wants to add", function()
     local w <close> = cluster()
     w.n1:admin("add", { id = "n5", address = "127.0.0.1:6005" }, { timeout_ms = 1000 })
     w:advance(1500)
-    assert.equal("ok", (w.n1:order("add", { id = "n5", address = "127.0.0.1:5005", incarnation = 7, learner = true })))
+    assert.equal("ok",
+      (w.n1:run_admin("add", { id = "n5", address = "127.0.0.1:5005", incarnation = 7, learner = true })))
     assert.equal("n2 5002, n3 5003, n5 5005", calls(w.n1))
   end)
 end)
@@ -315,7 +317,7 @@ describe("a server that was removed", function()
     assert.equal("n2 5002, n3 5003", calls(w.n1))
   end)
 
-  it("and has come back with other data is called where that says it is, not where its former self was", function()
+  it("and has come back with other data is called where that says it is, not where its old incarnation was", function()
     for asked, expected in pairs { [false] = "n3 6003", [true] = "n3 6009" } do
       local w <close> = cluster()
       w:isolate "n3"

@@ -20,9 +20,9 @@ end
 
 -- The hello of a later member of the cluster of `node`, of which nothing else is there.
 local function later_member(node, id)
-  local said = node.host:hello()
-  said.id, said.incarnation, said.address, said.member_until = id, 7, "127.0.0.1:6001", 1000
-  return said
+  local hello = node.host:hello()
+  hello.id, hello.incarnation, hello.address, hello.member_until = id, 7, "127.0.0.1:6001", 1000
+  return hello
 end
 
 local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
@@ -161,7 +161,7 @@ describe("a leader that leads no more", function()
   end)
 end)
 
-describe("a node with the id of a former server", function()
+describe("a node with the id of an earlier server", function()
   it("does not acknowledge entries for that server", function()
     local w <close> = world.cluster()
     w:isolate "n2"

@@ -20,9 +20,9 @@ local function joiner(join, options)
 end
 
 local function says_hello(w, id, change)
-  local said = w[id].host:hello()
-  for k, v in pairs(change or {}) do said[k] = v end
-  return w.n4.host:receive_hello(said)
+  local hello = w[id].host:hello()
+  for k, v in pairs(change or {}) do hello[k] = v end
+  return w.n4.host:receive_hello(hello)
 end
 
 -- Whom n4 asks now, and under which request id; nil: nobody.
@@ -158,7 +158,7 @@ describe("a node started with --join", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n3))
   end)
 
-  it("under an old id is heard as the leader by one that was away and knows its former self only", function()
+  it("under an old id is heard as the leader by one that was away and knows its previous incarnation only", function()
     local w <close> = cluster()
     w.n2:crash()
     w.n3:crash()
@@ -445,8 +445,8 @@ describe("a node that joins", function()
     local other <close> = cluster()
     assert(says_hello(w, "n2"))
     local function meets_other()
-      local said = other.n1.host:hello()
-      local _, code, text = w.n4.host:receive_hello(said)
+      local hello = other.n1.host:hello()
+      local _, code, text = w.n4.host:receive_hello(hello)
       assert.equal("id_mismatch", code)
       assert.truthy(text:find("another one of --join to " .. w.n1.host:status().cluster, 1, true), text)
     end
@@ -478,8 +478,8 @@ describe("a node that joins", function()
     v.n3.disk.cluster, v.n3.disk.configuration, v.n3.disk.entries = 0, "", {}
     v.n3:start { join = { "127.0.0.1:7001" } }
     v:take()
-    local said = u.n1.host:hello()
-    assert(v.n3.host:receive_hello(said))
+    local hello = u.n1.host:hello()
+    assert(v.n3.host:receive_hello(hello))
     v.n3:turn()
     local asked = v:take(function(p) return p.from == "n3" end)[1]
     assert.equal("n1", asked.to)

@@ -5,9 +5,9 @@ describe("committed entries that a leader lacks", function()
   it("are named as soon as a server that holds them says hello, once", function()
     local w <close> = world.cluster()
     assert.equal(0, w.n1.host:status().lost_index)
-    local said = { committed = 900, committed_term = 1, term = 1 }
-    assert(w:hello("n2", "n1", said))
-    assert(w:hello("n2", "n1", said))
+    local hello = { committed = 900, committed_term = 1, term = 1 }
+    assert(w:hello("n2", "n1", hello))
+    assert(w:hello("n2", "n1", hello))
     assert.equal(900, w.n1.host:status().lost_index)
     assert.equal(1, w.n1:logged "error acknowledged entries are lost on this leader: n2 holds committed ones up to 900")
   end)
@@ -27,7 +27,7 @@ describe("committed entries that a leader lacks", function()
 
   it("are not its last entry, nor entries that a snapshot has replaced", function()
     local w <close> = world.cluster { settings = { trailing_entries = 0 } }
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     assert.same({ 2, 2, 0 }, { w.n1.host:hello().leads_until, w.n2.host:hello().committed,
       w.n2.host:hello().leads_until })
     for index = 1, 2 do assert(w:hello("n2", "n1", { committed = index })) end

@@ -47,7 +47,7 @@ end
 -- A change of membership that leaves everybody as they are, as n2 hears of it.
 local function change(w)
   w.changes = (w.changes or 0) + 1
-  assert.equal("ok", (w.n1:order("priority", { id = "n1", priority = w.changes })))
+  assert.equal("ok", (w.n1:run_admin("priority", { id = "n1", priority = w.changes })))
 end
 
 local function forwards(w) return w:take(function(p) return p.kind == "forward" end) end
@@ -71,7 +71,7 @@ describe("the transport", function()
     w:advance(6000)
     assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 7 })))
     assert.equal(told + 3, w.n1.peers_told)
-    assert.same({ { id = "n2", address = w.peers[2] } }, w.n1.peers) -- ... but not for ever
+    assert.same({ { id = "n2", address = w.peers[2] } }, w.n1.peers) -- the address is not kept for ever
   end)
 
   it("is to call whom an operator wants to add", function()
@@ -92,11 +92,11 @@ describe("the transport", function()
     end
   end)
 
-  it("calls the successor where a former self is still known as the member", function()
+  it("calls the successor where a previous incarnation is still known as the member", function()
     local w <close> = cluster()
-    local said = w.n3.host:hello()
-    said.incarnation, said.address, said.member_until = said.incarnation + 1000, "127.0.0.1:5333", 1000
-    assert(w.n1.host:receive_hello(said))
+    local hello = w.n3.host:hello()
+    hello.incarnation, hello.address, hello.member_until = hello.incarnation + 1000, "127.0.0.1:5333", 1000
+    assert(w.n1.host:receive_hello(hello))
     assert.same({ { id = "n2", address = w.peers[2] }, { id = "n3", address = "127.0.0.1:5333" } }, w.n1.peers)
   end)
 end)
@@ -202,7 +202,7 @@ describe("a member that hears no leader", function()
 end)
 
 describe("a server that was let in again under an old id", function()
-  -- n3 has lost its disk and joined again; n1 and n2 know its former self. n2 is away.
+  -- n3 has lost its disk and joined again; n1 and n2 know its previous incarnation. n2 is away.
   local function anew()
     local w = cluster()
     w.n2:crash()
@@ -219,7 +219,7 @@ describe("a server that was let in again under an old id", function()
     w.links["n1-n3"] = true
   end
 
-  it("has no vote and no acknowledgement that counts for its former self", function()
+  it("has no vote and no acknowledgement that counts for its previous incarnation", function()
     local w <close> = anew()
     meets(w)
     local t = w.n1:submit "lost"
@@ -281,7 +281,7 @@ describe("a node that is removed", function()
     assert.equal(1, w.n3.stopped)
   end)
 
-  it("says until when it was one, also after a restart, and not what its former self was", function()
+  it("says until when it was one, also after a restart, and not what its previous incarnation was", function()
     local w <close> = world.new { nodes = 3 }
     local first = { server(w.n1, VOTER), server(w.n2, VOTER), server(w.n3, VOTER) }
     store(w, first)
@@ -317,7 +317,7 @@ describe("a node that is removed", function()
     local w <close> = cluster()
     admin(w, "remove", { id = "n3" })
     local term = w.n1.host:status().term
-    local function says(name, said) return select(2, w:hello("n3", name, { member_until = 0, term = said })) end
+    local function says(name, hello) return select(2, w:hello("n3", name, { member_until = 0, term = hello })) end
     assert.equal("removed", says("n1", term))
     assert.is_nil(says("n1", term + 1)) -- a leader that this one has not heard of may have let it in
     assert.is_nil(says("n1", 0))
@@ -362,20 +362,20 @@ describe("a node that is removed", function()
     local w <close> = world.new { nodes = 2 }
     w.n1:start()
     w.n2:start()
-    local blank = w.n2.host:hello()
+    local uninitialized = w.n2.host:hello()
     w:connect_all()
     w:settle()
     w.n1:crash()
     w.n1:wipe()
     w.n1:start()
-    assert(w.n1.host:receive_hello(blank)) -- late: it is from before n2 became a member
+    assert(w.n1.host:receive_hello(uninitialized)) -- late: it is from before n2 became a member
     assert.is_nil(w.n1.host:receive_hello(w.n2.host:hello()))
     w.n1:flush() -- it stores what it began with, and takes no part: it is wiped
     assert.equal("uninitialized", w.n1.host:status().role)
-    local said = w.n2.host:hello()
-    said.cluster = w.n1:identity().cluster
-    assert.is_true(said.member_until > 0)
-    assert(w.n1.host:receive_hello(said))
+    local hello = w.n2.host:hello()
+    hello.cluster = w.n1:identity().cluster
+    assert.is_true(hello.member_until > 0)
+    assert(w.n1.host:receive_hello(hello))
   end)
 end)
 
@@ -417,9 +417,9 @@ describe("across a change of membership", function()
   it("it has said once that another runs an older Lua, and does not say it again", function()
     local w <close> = world.cluster()
     for _ = 1, 3 do
-      local said = w.n1.host:hello()
-      said.lua_release = "5.4.3"
-      assert.is_true(w.n2.host:receive_hello(said))
+      local hello = w.n1.host:hello()
+      hello.lua_release = "5.4.3"
+      assert.is_true(w.n2.host:receive_hello(hello))
       change(w)
     end
     assert.equal(1, w.n2:logged "n1 runs Lua 5.4.3")
@@ -430,7 +430,7 @@ describe("across a change of membership", function()
     w.n3:crash()
     w:lose("n2", "n3")
     local told = w.n2.peers_told
-    assert.equal("ok", (w.n1:order("address", { id = "n3", address = "127.0.0.1:6003" })))
+    assert.equal("ok", (w.n1:run_admin("address", { id = "n3", address = "127.0.0.1:6003" })))
     local found = {}
     for _, peer in ipairs(w.n2.peers) do found[peer.id] = peer.address end
     assert.same({ 1, { n1 = "127.0.0.1:5001", n3 = "127.0.0.1:6003" } }, { w.n2.peers_told - told, found })

@@ -35,7 +35,7 @@ local function cluster(options)
 end
 
 -- The first view that comes from now on.
-local function look(w, says)
+local function next_view(w, says)
   local before = #says.views
   for _ = 1, 100 do
     w:advance(50)
@@ -48,7 +48,7 @@ describe("a view", function()
   it("counts voters for its quorum, and nobody else", function()
     local w <close>, says = cluster()
     join(w, "n4")
-    local view = look(w, says)
+    local view = next_view(w, says)
     assert.same({ 4, 2, 1 }, { #view.servers, view.quorum, view.tolerance })
     assert.same({ "learner", true }, { view.servers[4].role, view.servers[4].promotable })
     assert.same({ true, false }, { view.servers[4].healthy, view.servers[1].promotable })
@@ -58,7 +58,7 @@ describe("a view", function()
     local w <close>, says = cluster()
     w.n3.held = true
     for i = 1, 7 do w.n1:submit("x" .. i) end
-    local view = look(w, says)
+    local view = next_view(w, says)
     local last = w.n1.host:status().last_index
     local match
     for _, member in ipairs(w.n1.host:members()) do if member.id == "n3" then match = member.match end end
@@ -89,7 +89,7 @@ describe("a view", function()
     local t = w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005", learner = true })
     w:connect_all()
     assert.equal("ok", (done(w, w.n1, t)))
-    local view = look(w, says)
+    local view = next_view(w, says)
     assert.same({ true, false }, { view.servers[4].promotable, view.servers[5].promotable })
   end)
 
@@ -129,25 +129,25 @@ describe("a view", function()
   it("calls nobody well who answers, and does not get on", function()
     local w <close>, says = cluster()
     w:advance(1000)
-    assert.is_true(look(w, says).servers[3].healthy)
+    assert.is_true(next_view(w, says).servers[3].healthy)
     w.n3.held = true
     w.n1:submit "x"
     w:advance(1500)
-    local server = look(w, says).servers[3]
+    local server = next_view(w, says).servers[3]
     assert.is_false(server.healthy)
     assert.is_true(server.silent_for < 0.2)
-    assert.equal(1, look(w, says).tolerance) -- but it is heard
+    assert.equal(1, next_view(w, says).tolerance) -- but it is heard
   end)
 
   it("counts health from this reign on, whatever the node knew in its last one", function()
     local w <close>, says = cluster()
     w:advance(5000)
-    assert.is_true(look(w, says).servers[2].stable_for > 4)
+    assert.is_true(next_view(w, says).servers[2].stable_for > 4)
     w:elect "n2"
     w:advance(2000)
     w:elect "n1"
     w:advance(1000)
-    local view = look(w, says)
+    local view = next_view(w, says)
     assert.equal("n1", view.leader)
     for _, server in ipairs(view.servers) do
       assert.is_true(server.healthy)
@@ -161,7 +161,7 @@ describe("a view", function()
     w:isolate "n3"
     w.n1:admin("transfer", { id = "n2" })
     w:advance(400)
-    local view = look(w, says)
+    local view = next_view(w, says)
     assert.equal("n2", view.leader)
     assert.is_true(view.servers[3].silent_for < 0.7, view.servers[3].silent_for)
     assert.is_true(view.servers[3].silent_for > 0)
@@ -174,7 +174,7 @@ describe("a view", function()
     w:advance(500)
     assert.is_true(w.n2.host:is_leader())
     assert.is_true(w.now < 30000000)
-    local view = look(w, says)
+    local view = next_view(w, says)
     assert.same({ "n2", 0, false }, { view.leader, view.tolerance, view.servers[3].healthy })
   end)
 
@@ -182,13 +182,13 @@ describe("a view", function()
     local w <close>, says = cluster()
     for i = 1, 5 do w.n1:submit("x" .. i) end
     w:advance(500)
-    assert.equal(1, look(w, says).tolerance)
+    assert.equal(1, next_view(w, says).tolerance)
     w.n3:crash()
     for _ = 1, 3 do table.remove(w.n3.disk.entries) end
     w.n3:start()
     w:connect_all()
     w:advance(800)
-    local view = look(w, says)
+    local view = next_view(w, says)
     assert.same({ "n1", 0, false }, { view.leader, view.tolerance, view.servers[3].healthy })
   end)
 end)
@@ -198,7 +198,7 @@ describe("an answer that would take more than a minority of the votes", function
     local w <close>, says = cluster()
     w:advance(4500)
     says.review = { { "evict", "n2" }, { "demote", "n3" }, { "leader", "n2" } }
-    look(w, says)
+    next_view(w, says)
     assert.is_true(w.n2.host:is_leader())
     assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n2))
     assert.equal("leader n2", status(w.n1).done_last)
@@ -208,7 +208,7 @@ describe("an answer that would take more than a minority of the votes", function
     local w <close>, says = cluster()
     join(w, "n4")
     says.review = { { "evict", "n2" }, { "evict", "n3" }, { "evict", "n4" } }
-    look(w, says)
+    next_view(w, says)
     says.review = {}
     w:settle()
     assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
@@ -218,7 +218,7 @@ describe("an answer that would take more than a minority of the votes", function
   it("is told of each action its own reason, where it has one", function()
     local w <close>, says = cluster()
     says.review = { { "evict", "n1" }, { "evict", "n2" }, { "admit", "learner" } }
-    look(w, says)
+    next_view(w, says)
     assert.equal(1, w.n1:logged "evict n1: it leads: transfer leadership first")
     assert.equal(1, w.n1:logged "evict n2: it would take more than a minority of the votes at once")
     assert.equal(1, w.n1:logged "admit learner: it was not asked to admit a server")
@@ -230,7 +230,7 @@ describe("an answer that would take more than a minority of the votes", function
     join(w, "n6")
     says.review = { { "evict", "n4" }, { "demote", "n4" }, { "evict", "n5" }, { "evict", "n5" }, { "evict", "n6" },
       { "promote", "n2" }, { "leader", "n3" }, { "evict", "n9" } }
-    look(w, says)
+    next_view(w, says)
     says.review = {}
     w:settle()
     assert.equal("n1 voter, n2 voter, n3 voter, n5 voter, n6 learner", roles(w.n1))
@@ -245,7 +245,7 @@ describe("an action", function()
       for _, verb in ipairs { "evict", "demote", "leader" } do
         says.review = { { verb, text } }
         local before = status(w.n1).refused
-        look(w, says)
+        next_view(w, says)
         says.review = {}
         w:settle()
         assert.equal(before + 1, status(w.n1).refused)
@@ -262,7 +262,7 @@ describe("an action", function()
     local t = w.n1:admin("add", { id = id, address = "127.0.0.1:6001", incarnation = 7, learner = true })
     assert.equal("ok", (done(w, w.n1, t)))
     says.review = { { "evict", id } }
-    look(w, says)
+    next_view(w, says)
     says.review = {}
     w:settle()
     assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
@@ -286,7 +286,7 @@ describe("an action", function()
     join(w, "n4")
     local before = status(w.n1).done -- it was let in
     says.review = false
-    look(w, says)
+    next_view(w, says)
     local request_id = status(w.n1).asked
     w:isolate "n4"
     w:advance(930)
@@ -296,7 +296,7 @@ describe("an action", function()
     w:heal "n4"
     w:advance(4500)
     says.review = { { "promote", "n4" } }
-    look(w, says)
+    next_view(w, says)
     w:settle()
     assert.same({ 0, before + 1, "promote n4" }, { status(w.n1).refused, status(w.n1).done, status(w.n1).done_last })
     assert.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
@@ -307,9 +307,9 @@ describe("an action", function()
     join(w, "n4")
     w:isolate "n3"
     w:advance(1500)
-    assert.equal(0, look(w, says).tolerance)
+    assert.equal(0, next_view(w, says).tolerance)
     says.review = { { "promote", "n4" } }
-    look(w, says)
+    next_view(w, says)
     w:settle()
     assert.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
   end)
@@ -325,7 +325,7 @@ describe("an action", function()
       local w <close>, says = cluster()
       join(w, "n4")
       says.review = false
-      look(w, says)
+      next_view(w, says)
       local request_id = status(w.n1).asked
       w.now = w.now + 3000000
       w.n1.host:policy_decided(request_id, base.pack { { word:match "%a+", word:match "%w+$" } })
@@ -338,7 +338,7 @@ describe("an action", function()
     local w <close>, says = cluster()
     join(w, "n4")
     says.review = false
-    look(w, says)
+    next_view(w, says)
     local request_id = status(w.n1).asked
     w.now = w.now + 3000000
     w.n1.host:policy_decided(request_id, base.pack { { "evict", "n4" } })

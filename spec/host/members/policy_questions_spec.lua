@@ -169,7 +169,7 @@ describe("an answer about all servers", function()
     assert.same({ 0, 0 }, { status(w.n1).refused, status(w.n1).failed })
   end)
 
-  it("counts for nothing where it is about a former reign of the same leader", function()
+  it("counts for nothing where it is about an earlier reign of the same leader", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
     local request_id = next_review(w, asked)

@@ -16,7 +16,7 @@ local function cluster(policy, options)
 end
 
 -- A policy whose answers the spec changes as it goes: says.admit, says.review.
-local function said()
+local function fake_policy()
   local says = { admit = { { "admit", "learner" } }, review = {} }
   return says, function(view)
     if view.server then
@@ -50,7 +50,7 @@ local function status(node) return node.host:status().policy end
 
 describe("what a policy is shown", function()
   it("is every server as the leader sees it, and the settings of the default one", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     local w <close> = cluster(policy, { settings = { policy_stable_ms = 7000, policy_dead_ms = 60000 } })
     w:advance(3000)
     local view = says.view
@@ -67,7 +67,7 @@ describe("what a policy is shown", function()
   end)
 
   it("counts silence and health from when this node leads", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     local w <close> = cluster(policy)
     w:isolate "n3"
     w:advance(6000)
@@ -85,7 +85,7 @@ describe("what a policy is shown", function()
   end)
 
   it("counts the silence of one that has just come from when it came", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     local w <close> = cluster(policy)
     w:advance(20000)
     newcomer(w, "n4").held = true -- its disk does nothing: it does not answer
@@ -99,7 +99,7 @@ describe("what a policy is shown", function()
   end)
 
   it("of a joining node is what it says of itself, with its labels except the program's own", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     local w <close> = cluster(policy)
     newcomer(w, "n4")
     w:connect_all()
@@ -117,7 +117,7 @@ end)
 describe("labels", function()
 
   it("come with one that joins, are set and taken away by operators, and are shown to the policy", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     local w <close> = cluster(policy)
     join(w, "n4", { labels = base.pack { zone = "b" } })
     assert.are.same({ zone = "b" }, says.server.labels)
@@ -133,7 +133,7 @@ describe("labels", function()
   end)
 
   it("are refused where they are none, or nobody's", function()
-    local _, policy = said()
+    local _, policy = fake_policy()
     local w <close> = cluster(policy)
     for _, row in ipairs {
       { { id = "n1" }, "bad_request", "`labels` is a map of names to texts, or to null" },
@@ -152,7 +152,7 @@ end)
 
 describe("a server that joins", function()
   it("votes when the policy says so, and no sooner", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     local w <close> = cluster(policy)
     join(w, "n4")
     w:advance(5000)
@@ -167,7 +167,7 @@ describe("a server that joins", function()
   end)
 
   it("votes as soon as it has caught up where the policy admits it as a voter", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     says.admit = { { "admit", "voter" } }
     local w <close> = cluster(policy)
     join(w, "n4")
@@ -176,7 +176,7 @@ describe("a server that joins", function()
   end)
 
   it("is told why it is refused, and so is the operator who adds it, unless by force", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     says.admit = { { "refuse", "not on a Friday" } }
     local w <close> = cluster(policy)
     local node = join(w, "n4")
@@ -194,7 +194,7 @@ describe("a server that joins", function()
   end)
 
   it("asks on while the policy fails, and is let in once it does not", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     says.admit = "policy.lua:3: it is broken"
     local w <close> = cluster(policy)
     local node = join(w, "n4")
@@ -227,7 +227,7 @@ describe("a server that joins", function()
   end)
 
   it("needs no decision where there is no policy, or none any more", function()
-    local _, policy = said()
+    local _, policy = fake_policy()
     local w <close> = cluster(policy)
     join(w, "n4")
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
@@ -243,7 +243,7 @@ end)
 
 describe("operators' commands", function()
   it("are what they were: who is added votes, who is added as a learner or demoted does not", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     local w <close> = cluster(policy)
     newcomer(w, "n4")
     newcomer(w, "n5")
@@ -270,7 +270,7 @@ end)
 
 describe("a request that had to wait", function()
   it("is answered by its entry, however long that takes to be committed", function()
-    local _, policy = said()
+    local _, policy = fake_policy()
     local w <close> = cluster(policy)
     newcomer(w, "n4")
     -- waits for its hello, and the policy
@@ -288,7 +288,7 @@ end)
 
 describe("a server", function()
   it("that the policy evicts goes, and hears of it", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     local w <close> = cluster(policy)
     w:isolate "n3"
     w:advance(2000)
@@ -301,7 +301,7 @@ describe("a server", function()
   end)
 
   it("that the policy demotes keeps the log, and may be promoted again", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     local w <close> = cluster(policy)
     says.review = { { "demote", "n3" } }
     w:advance(1000)
@@ -312,7 +312,7 @@ describe("a server", function()
   end)
 
   it("that the policy prefers leads, once its leader has led for a while, and not again soon", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     local w <close> = cluster(policy)
     says.review = { { "leader", "n2" } }
     w:advance(1500)
@@ -352,7 +352,7 @@ describe("the host refuses, and says why:", function()
   }
   for _, row in ipairs(rows) do
     it(row[1], function()
-      local says, policy = said()
+      local says, policy = fake_policy()
       local w <close> = cluster(policy, { nodes = row[2], settings = row[6] })
       for _, id in ipairs(row[3]) do w:isolate(id) end
       w:advance(3000)
@@ -369,7 +369,7 @@ describe("the host refuses, and says why:", function()
   end
 
   it("a learner as the leader, and a vote for one that has not caught up", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     local w <close> = cluster(policy)
     join(w, "n4")
     says.review = { { "leader", "n4" } }
@@ -384,7 +384,7 @@ describe("the host refuses, and says why:", function()
   end)
 
   it("goes on to what is safe after what is not, and does one thing at a time", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     local w <close> = cluster(policy, { nodes = 5 })
     says.review, says.once = { { "evict", "n9" }, { "evict", "n5" }, { "demote", "n4" } }, true
     w:advance(3000)
@@ -418,7 +418,7 @@ describe("a policy that", function()
   end
 
   it("is well again has no problem any more", function()
-    local says, policy = said()
+    local says, policy = fake_policy()
     local w <close> = cluster(policy)
     says.review = "policy.lua:1: no"
     w:advance(1000)

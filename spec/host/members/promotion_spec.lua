@@ -40,7 +40,7 @@ end
 
 local function address(id) return "127.0.0.1:" .. 5000 + tonumber(id:match "%d+") end
 
--- ... and that is a learner before long; `arguments` of its request beside.
+-- Adds a server as a learner. `arguments` are further fields of the admin request.
 local function learner(w, id, arguments)
   local asked = merged({ id = id, address = address(id), learner = true }, arguments)
   local t = w.n1:admin("add", asked)
@@ -64,7 +64,7 @@ describe("a server that is added", function()
     assert.equal(77, server(w.n1, "n9").incarnation)
   end)
 
-  it("is not taken for its former self: it has to say who it is now", function()
+  it("is not taken for its previous incarnation: it has to say who it is now", function()
     local w <close> = cluster()
     assert.equal("ok", (admin(w, "remove", { id = "n3" })))
     local t = w.n1:admin("add", { id = "n3", address = address "n3" })

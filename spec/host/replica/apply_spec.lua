@@ -193,7 +193,7 @@ describe("committed entries", function()
     assert.are.equal("ok done 4 c4", w.n1:answer(request_ids[4]))
     assert.is_nil(w.n1:answer(request_ids[5]))
     assert.is_true(w.n1.host:turn())
-    assert.are.equal(4, #w.n1.machine.commands) -- ... and before each further slice
+    assert.are.equal(4, #w.n1.machine.commands) -- each further slice waits in the same way
     assert.is_true(w.n1.host:turn())
     assert.are.equal(8, #w.n1.machine.commands)
     assert.is_true(w.n1.host:turn())

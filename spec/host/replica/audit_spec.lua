@@ -21,7 +21,7 @@ describe("an audit", function()
       local before = audits(node)
       node.held = true
       w:isolate "n2"
-      if stops then node:request "x" node.host:stop() else node:order "snapshot" end
+      if stops then node:request "x" node.host:stop() else node:run_admin "snapshot" end
       w:advance(500)
       assert.equal(before, audits(node))
     end
@@ -37,7 +37,7 @@ describe("an audit", function()
 
   it("ends the only voter if it finds damage", function()
     local w <close>, node = cluster("n1", { nodes = 2 })
-    assert.equal("ok", node:order("demote", { id = "n2", force = true }))
+    assert.equal("ok", node:run_admin("demote", { id = "n2", force = true }))
     node.machine.damaged = 77
     w:advance(400)
     assert.matches("the state in memory is damaged", node.fatal.text)
@@ -46,7 +46,7 @@ describe("an audit", function()
   it("is part of every snapshot, and a restart undoes the damage", function()
     local w <close> = cluster "n2"
     w.n3.muted, w.n3.machine.damaged = true, 77
-    assert.equal("unavailable", w.n3:order "snapshot")
+    assert.equal("unavailable", w.n3:run_admin "snapshot")
     w:isolate "n3"
     w:advance(500)
     assert.is_true(#support.notes(w.n3, "min_index") > 2) -- it keeps asking, though it does not compare

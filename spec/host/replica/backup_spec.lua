@@ -98,7 +98,7 @@ describe("a backup", function()
 
   it("that is stale holds what the node had committed before its restart, or is refused", function()
     local w <close> = cluster_with_writes()
-    w.n2:order "snapshot"
+    w.n2:run_admin "snapshot"
     write(w, 5)
     w:advance(150)
     local committed = w.n2.host:status().applied_index
@@ -119,7 +119,7 @@ describe("a backup", function()
 
   it("that is stale waits until a starting node has replayed its log", function()
     local w <close> = lone()
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     write(w, 5)
     local committed = w.n1.host:status().applied_index
     w.n1:restart()

@@ -18,8 +18,8 @@ local function stamped(node) -- the time that a command gets now
   return commands[#commands].entry.time_ms
 end
 
-local function near(expected_ms, time_ms, most_ms)
-  assert(math.abs(time_ms - expected_ms) <= (most_ms or 300), ("%.3f s off"):format((time_ms - expected_ms) / 1000))
+local function near(expected_ms, time_ms, max_ms)
+  assert(math.abs(time_ms - expected_ms) <= (max_ms or 300), ("%.3f s off"):format((time_ms - expected_ms) / 1000))
 end
 
 local function kill(w, id)
@@ -196,7 +196,7 @@ describe("the replicated time", function()
     local w <close> = world.lone()
     w.n1.clock_ms = 20 * YEAR_MS
     w:elect "n1"
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     local last_ms = stamped(w.n1)
     w.n1:crash()
     w.n1.clock_ms = 0
@@ -402,7 +402,7 @@ describe("a member's clock", function()
     end
   end)
 
-  it("does not correct a former leader, and is not called right before it is heard again", function()
+  it("does not correct an earlier leader, and is not called right before it is heard again", function()
     local w <close> = new_leader()
     hear(w, "n3", DAY_MS)
     w:settle()

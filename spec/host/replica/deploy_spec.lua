@@ -47,13 +47,13 @@ end
 
 -- `first`, `last`: the entries that were read from the disk at the start; their commands are replaced by `body`.
 local function last_commands(node, first, last, body)
-  local former, list = {}, {}
+  local earlier, list = {}, {}
   for i = first or 1, last or 0 do
     local entry = formats.entry_decode(node.disk.entries[i])
     entry.payload = body or entry.payload
-    former[#former + 1] = formats.entry_encode(entry)
+    earlier[#earlier + 1] = formats.entry_encode(entry)
   end
-  for i, command in ipairs((base.unpack(node.host:last_commands(former)))) do list[i] = command[1] end
+  for i, command in ipairs((base.unpack(node.host:last_commands(earlier)))) do list[i] = command[1] end
   return list
 end
 
@@ -152,7 +152,7 @@ describe("a deploy", function()
       { bundle = "version 2", replaces = { 1, 2 } }, { bundle = "version 2", replaces = "0123456789abcdeF" },
       { bundle = "version 2", replaces = "0123456789abcdefa" }, { bundle = "version 2", replaces = "0123456789abcdeg" },
     } do
-      local code, body = w.n1:order("deploy", arguments)
+      local code, body = w.n1:run_admin("deploy", arguments)
       assert.equal("bad_request", code)
       assert.is_truthy(body.message:find("16 hexadecimal digits", 1, true), body.message)
     end
@@ -172,7 +172,7 @@ describe("a deploy", function()
     local code, body = deploy(w, w.n1, "BROKEN too", hash_of "BROKEN")
     assert.equal("script_error", code, body)
     assert.is_truthy(app(w.n2).error)
-    assert.equal("script_error", (deploy(w, w.n1, "BROKEN"))) -- the same again is not a success
+    assert.equal("script_error", (deploy(w, w.n1, "BROKEN"))) -- a repeated deploy fails again
     assert.equal("ok", (deploy(w, w.n1, "version 1", hash_of "BROKEN")))
     for _, node in ipairs(w.nodes) do
       assert.is_nil(app(node).error)
@@ -198,7 +198,7 @@ describe("a deploy", function()
 
   it("is refused while a backup is being restored", function()
     local w <close> = cluster(1)
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     local found = w.n1.disk.snapshots[w.n1.disk.snapshot.index]
     local request_id = w.n1:submit(base.pack { "restore",
       { "begin", 7, w.n1.disk.cluster, formats.meta_encode(found.meta) } }, { kind = "admin" })
@@ -255,7 +255,7 @@ describe("what was deployed", function()
   it("that mended an app is in a snapshot without its error", function()
     local w <close> = cluster(1, { bundle = "BROKEN" })
     deploy(w, w.n1, "version 1")
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     w.n1:restart()
     w:elect "n1"
     w:advance(500)

@@ -50,7 +50,7 @@ describe("a repair", function()
 
   it("gets a newer snapshot than the node's own, also from an idle leader", function()
     local w <close>, node = cluster("n2", { n2 = { no_records = true } })
-    node:order "snapshot"
+    node:run_admin "snapshot"
     outvote(node)
     w:advance(600)
     assert.same({ "consistent", 6, 6 }, { consistency(node), node.disk.snapshot.index, #node.disk.entries })
@@ -59,7 +59,7 @@ describe("a repair", function()
 
   it("does not begin while the node stops, or restores its own snapshot", function()
     local w <close>, node = cluster "n2"
-    node:order "snapshot"
+    node:run_admin "snapshot"
     w:isolate "n2"
     node:request "x"
     node.host:stop()
@@ -101,7 +101,7 @@ describe("a node that fetches a snapshot", function()
   local function fetching()
     local w, node = cluster("n2", { settings = { snapshot_chunk_bytes = 4096, snapshot_idle_entries = 5 } })
     write(w, 1, ("x"):rep(70000))
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     w.n1.muted = true
     outvote(node)
     say(node, "n1", last(w.n1, "meta"))
@@ -147,17 +147,17 @@ describe("a node that fetches a snapshot", function()
   for name, happen in pairs {
     ["the leader has a newer snapshot"] = function(w)
       write(w, 1)
-      w.n1:order "snapshot"
+      w.n1:run_admin "snapshot"
       w.n1.muted = false
       w:advance(300)
     end,
     ["another node leads before its next turn"] = function(w)
       w:isolate "n2"
-      w.n1:order("transfer", { id = "n3" })
+      w.n1:run_admin("transfer", { id = "n3" })
       w:heal "n2"
       w:advance(100)
     end,
-    ["another node leads"] = function(w) w.n1:order("transfer", { id = "n3" }) end,
+    ["another node leads"] = function(w) w.n1:run_admin("transfer", { id = "n3" }) end,
   } do
     it("begins again when " .. name, function()
       local w <close>, node = fetching()
@@ -174,9 +174,9 @@ describe("a node that fetches a snapshot", function()
     outvote(node)
     w:advance(200)
     write(w, 1)
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     say(w.n1, "n2", { min_index = 5 })
-    w.n1:order("transfer", { id = "n3" })
+    w.n1:run_admin("transfer", { id = "n3" })
     node.held = false
     w:advance(300)
     assert.same({ "consistent", 5 }, { consistency(node), node.disk.snapshot.index })
@@ -236,7 +236,7 @@ describe("a node that is asked for a snapshot", function()
 
   it("reads none for a stranger, or while it stops", function()
     local w <close>, node = cluster "n1"
-    node:order "snapshot"
+    node:run_admin "snapshot"
     w:advance(100)
     support.hear(node, { id = "n9", incarnation = 7, cluster = node.disk.cluster }, ASK)
     node.host:stop()
@@ -250,13 +250,13 @@ describe("a node that is asked for a snapshot", function()
     ["is replaced meanwhile"] = function(node)
       local kept = node.disk.snapshots[5]
       node:request "x"
-      node:order "snapshot"
+      node:run_admin "snapshot"
       node.disk.snapshots[5] = kept
     end,
   } do
     it("sends no piece of one that " .. name, function()
       local w <close>, node = cluster "n1"
-      node:order "snapshot"
+      node:run_admin "snapshot"
       w:advance(100)
       support.hear(node, "n2", ASK)
       local read = assert(table.remove(node.jobs))

@@ -22,7 +22,7 @@ end
 
 -- The state of n1 as a backup has it: { meta, bytes }.
 local function backup_of(w)
-  w.n1:order "snapshot"
+  w.n1:run_admin "snapshot"
   local found = w.n1.disk.snapshots[w.n1.disk.snapshot.index]
   return { meta = found.meta, bytes = found.bytes }
 end
@@ -276,13 +276,13 @@ describe("what comes in", function()
 
   it("is all there at the commit, to the last byte and the last tree", function()
     local w <close> = lone()
-    local most = #sound.bytes - 1
+    local max = #sound.bytes - 1
     local id = begin(w, sound)
-    assert.equal("ok", (step(w, "chunk", id, 0, sound.bytes:sub(1, most))))
+    assert.equal("ok", (step(w, "chunk", id, 0, sound.bytes:sub(1, max))))
     local code, body = step(w, "commit", id)
     assert.equal("conflict", code)
-    assert.matches("only " .. most .. " of its " .. most + 1 .. " bytes", body.message, 1, true)
-    assert.equal(most, staged(w)) -- it waits
+    assert.matches("only " .. max .. " of its " .. max + 1 .. " bytes", body.message, 1, true)
+    assert.equal(max, staged(w)) -- it waits
     assert.equal("ok", (step(w, "abort", id)))
     local state_at = #sound.bytes - 20 -- three commands of 26 bytes and more are behind it
     for _, size in ipairs { 0, 30, state_at } do

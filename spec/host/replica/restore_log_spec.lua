@@ -17,7 +17,7 @@ end
 -- The node's state as a backup has it: { meta, bytes }.
 local function backup_of(w, node)
   node = node or w.n1
-  node:order "snapshot"
+  node:run_admin "snapshot"
   local found = node.disk.snapshots[node.disk.snapshot.index]
   return { meta = found.meta, bytes = found.bytes, cluster = node.disk.cluster }
 end
@@ -278,7 +278,7 @@ describe("in the middle of a restore", function()
     write(w, 1)
     assert.is_true(newest < id)
     assert.equal(newest, w.n2.disk.snapshot.index)
-    local code, body = w.n2:order "snapshot"
+    local code, body = w.n2:run_admin "snapshot"
     assert.equal("unavailable", code)
     assert.matches("a backup is being restored", body.message)
     w:kill "n2"
@@ -572,7 +572,7 @@ describe("the fences after a restore", function()
     assert.is_true(restored(backup, IN_2030 + 10000) > second + 9 * 1000000)
   end)
 
-  it("never go back in a cluster that is further than the backup, and refuse a task's former term", function()
+  it("never go back in a cluster that is further than the backup, and refuse a task's previous term", function()
     local w <close> = at(IN_2030)
     local first = backup_of(w)
     for _ = 1, 3 do restore(w, backup_of(w)) end

@@ -16,7 +16,7 @@ local function down(options)
   w:bootstrap()
   w:elect "n1"
   write(w, options.count or 5, options.size)
-  w.n1:order "snapshot"
+  w.n1:run_admin "snapshot"
   w.n1:crash()
   return w, w.n1.disk.snapshots[w.n1.disk.snapshot.index]
 end
@@ -54,7 +54,7 @@ describe("a node that starts from a snapshot", function()
   it("reads it piece by piece, the next one ahead, and nothing after its end", function()
     local w <close> = lone()
     write(w, 60, 8000)
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     local size = w.n1.disk.snapshot.size
     w.n1:restart()
     local offsets = {}
@@ -199,7 +199,7 @@ describe("commands that a leader's snapshot covers", function()
     w:elect "n2" -- whose first entry is where `plain` is
     write(w, 1, 20, w.n2)
     assert.equal(at + 1, w.n2.host:status().applied_index)
-    w.n2:order "snapshot"
+    w.n2:run_admin "snapshot"
     assert.equal(at + 1, w.n2.disk.base.index)
     w:heal "n1"
     for _ = 1, 30 do

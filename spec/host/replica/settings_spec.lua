@@ -363,7 +363,7 @@ describe("a node's own setting", function()
   it("is not lost where a snapshot is being restored", function()
     local w <close> = support.lone()
     support.write(w, 20)
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     w.n1:restart()
     w.n1:turn() -- the first piece of the snapshot is asked for
     local request_id = w.n1:admin("config", { waiting_requests_max = 4321 })
@@ -459,10 +459,10 @@ describe("the arguments", function()
     assert.same({ 1, 0 }, { setting(w.n1, "follower_reads").value, setting(w.n1, "log_cache_bytes_max").value })
     assert.equal("ok", (ask_config(w, "n1", { follower_reads = false })))
     assert.equal(0, setting(w.n1, "follower_reads").value)
-    for given, said in pairs { [true] = '"true"', [false] = '"false"', [-7] = '"-7"' } do
+    for given, reported in pairs { [true] = '"true"', [false] = '"false"', [-7] = '"-7"' } do
       local code, message = ask_config(w, "n1", { waiting_requests_max = given })
       assert.equal("bad_request", code)
-      assert.matches("waiting_requests_max is " .. said .. ": it must be a whole number", message, 1, true)
+      assert.matches("waiting_requests_max is " .. reported .. ": it must be a whole number", message, 1, true)
     end
     for _, wrong in ipairs { "\xC0", "\xCB" .. ("\0"):rep(8), "\xCB\x3F\xF8" .. ("\0"):rep(6), "\x90", "\x80", "\x91\1",
       "\x81\1\1", "\xCF" .. ("\xFF"):rep(8), "\xD9\x40" .. ("1"):rep(64) } do
@@ -593,10 +593,10 @@ describe("what was given at the start", function()
     w:elect "n1"
     w:advance(150)
     for id, warned in pairs { n1 = 0, n2 = 0, n3 = 0, n4 = 1 } do -- n2 was given nothing
-      local said = setting(w[id], "session_window")
+      local reported = setting(w[id], "session_window")
       assert.equal(warned, w[id]:logged "was started with", id)
-      assert.same({ 9, "cluster" }, { said.value, said.source })
-      assert.equal(warned > 0 and 10 or base.null, said.started_with, id)
+      assert.same({ 9, "cluster" }, { reported.value, reported.source })
+      assert.equal(warned > 0 and 10 or base.null, reported.started_with, id)
     end
     assert.equal(1, w.n4:logged "was started with session_window=10, the cluster has 9: the cluster's counts")
     assert.same({ 600, "changed", base.null },
@@ -621,9 +621,9 @@ describe("what was given at the start", function()
     local w <close> = world.new { nodes = 2 }
     w.n1.options.settings = { session_window = 9 }
     w.n1:start()
-    local said = setting(w.n1, "session_window")
-    assert.same({ 9, "flag", "cluster" }, { said.value, said.source, said.scope })
-    assert.equal(base.null, said.started_with)
+    local reported = setting(w.n1, "session_window")
+    assert.same({ 9, "flag", "cluster" }, { reported.value, reported.source, reported.scope })
+    assert.equal(base.null, reported.started_with)
     assert.equal("default", setting(w.n1, "sessions_max").source)
     w:bootstrap()
     w:elect "n1"

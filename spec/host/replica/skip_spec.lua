@@ -97,7 +97,7 @@ end
 
 -- What a node was told of this: code, message.
 local function told(node, index)
-  local code, body = node:order("skip", { index = index })
+  local code, body = node:run_admin("skip", { index = index })
   return code, body and body.message
 end
 
@@ -169,7 +169,7 @@ describe("an entry that a node dies of", function()
     local code, body = w.n1:told(backup)
     assert.are.equal("unavailable", code)
     assert.is_truthy(body.message:find("has halted before an entry", 1, true), body.message)
-    assert.are.same({ "ok", { skipped = index } }, { w.n1:order("skip", { index = index }) })
+    assert.are.same({ "ok", { skipped = index } }, { w.n1:run_admin("skip", { index = index }) })
     local query = w.n1:query "x"
     w:settle()
     assert.are.equal("ok answer 2 x", w.n1:answer(query))
@@ -177,7 +177,7 @@ describe("an entry that a node dies of", function()
 
   it("ends the waiting of queries that were under way as the node halted", function()
     local w <close> = cluster(1)
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     local index = poison(w)
     die_twice(w)
     w.n1:restart()
@@ -234,7 +234,7 @@ describe("skipping it", function()
       assert.are.same({ 0, 0 }, { node.page.suspect, node.page.count })
       assert.are.equal(3, #node.machine.commands)
     end
-    assert.are.same({ "ok", { skipped = index } }, { n:order("skip", { index = index }) })
+    assert.are.same({ "ok", { skipped = index } }, { n:run_admin("skip", { index = index }) })
   end)
 
   it("is asked of the leader through any node", function()
@@ -252,7 +252,7 @@ describe("skipping it", function()
   it("is refused where the leader has not halted there", function()
     local w <close> = cluster()
     local function refused(arguments)
-      return w.n1:order("skip", arguments)
+      return w.n1:run_admin("skip", arguments)
     end
     assert.are.equal("bad_request", (refused {}))
     assert.are.equal("bad_request", (refused { index = 0 }))
@@ -272,7 +272,7 @@ describe("skipping it", function()
     w:advance(300)
     -- The host only counts what it is told of commands and the app: INIT is halted before like them.
     assert.are.equal(2, halted(w.n1))
-    local code, body = w.n1:order("skip", { index = 2 })
+    local code, body = w.n1:run_admin("skip", { index = 2 })
     assert.are.equal("conflict", code)
     assert.is_truthy(body.message:find("a init", 1, true), body.message)
   end)
@@ -367,7 +367,7 @@ describe("a node that has SKIP in its log", function()
     end
     w.n1:submit("c3")
     w:advance(1000)
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     w:connect_all()
     w:advance(2000)
     assert.are.equal(w.n1.disk.snapshot.index, w.n3.disk.snapshot.index)
@@ -516,7 +516,7 @@ describe("an entry that crashed earlier processes", function()
     w.n1:submit "c1"
     w.n1:submit "c2"
     w:settle()
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     local index = w.n1.disk.snapshot.index
     for _, node in ipairs(w.nodes) do node:crash() end
     for _, crash_index in ipairs { index + 1, index, index - 1 } do
@@ -611,7 +611,7 @@ describe("a node that has applied what the cluster skips", function()
     local index = #w.n1.disk.entries
     for i = 1, more do w.n1:submit("m" .. i) end
     w:settle()
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     return w, index
   end
 

@@ -581,7 +581,7 @@ describe("a snapshot being taken", function()
       assert.is_true(#jobs(w.n1, "abort") == 1 or #jobs(w.n1, "finish") == 1)
       w.n1.jobs = {}
     end
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     local open = w.n1.host:status().sessions
     w.n1:restart()
     w:elect "n1"
@@ -618,7 +618,7 @@ describe("a snapshot being taken", function()
   it("waits until this node is restored, and is refused before there is anything", function()
     local w <close> = support.lone()
     write(w, 10)
-    w.n1:order "snapshot"
+    w.n1:run_admin "snapshot"
     write(w, 3)
     w.n1:restart()
     w.n1.held = true

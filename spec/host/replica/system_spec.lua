@@ -37,11 +37,11 @@ describe("revoked tokens", function()
     local w <close> = world.cluster()
     assert.is_false(w.n2.host:revoked "ann")
     for name, code in pairs { ann = "ok", bob = "ok", ["a b"] = "bad_request", [7] = "bad_request" } do
-      assert.equal(code, (w.n1:order("revoke", { name = name })))
+      assert.equal(code, (w.n1:run_admin("revoke", { name = name })))
     end
     w.n1:admin("config", { session_window = 7 }) -- revokes nothing
     w:advance(150)
-    w.n2:order "snapshot"
+    w.n2:run_admin "snapshot"
     w.n2:restart()
     w:settle()
     for name, revoked in pairs { ann = true, bob = true, eve = false, [""] = false } do

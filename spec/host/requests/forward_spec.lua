@@ -411,9 +411,9 @@ describe("what is with the leader", function()
     w.n2.host:peer_lost "n1"
     w.n2:submit "x"
     w.n2:turn()
-    local said = w.n1.host:hello()
-    said.format_level = 2
-    assert.is_nil(w.n2.host:receive_hello(said))
+    local hello = w.n1.host:hello()
+    hello.format_level = 2
+    assert.is_nil(w.n2.host:receive_hello(hello))
     w.n2:turn()
     assert.equal(0, w.n2:counters().forwards)
   end)

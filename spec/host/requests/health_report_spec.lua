@@ -9,15 +9,15 @@ local LAG = { code = "lag", id = "n3", text = "lags", disables = true, note = fa
 
 -- The report of the leader n1. A letter for each server: a good voter, a bad voter, a learner.
 local function report(letters, changes)
-  local said = { id = "n1", leader = "n1", leads = true, servers = {} }
+  local input = { id = "n1", leader = "n1", leads = true, servers = {} }
   for i, letter in letters:gmatch "()(.)" do
-    said.servers[i] = { id = "n" .. i, address = "a:" .. i, votes = letter ~= "l", good = letter ~= "b" }
+    input.servers[i] = { id = "n" .. i, address = "a:" .. i, votes = letter ~= "l", good = letter ~= "b" }
   end
-  for k, v in pairs(changes or {}) do said[k] = v end
-  return said
+  for k, v in pairs(changes or {}) do input[k] = v end
+  return input
 end
 
-local function judge(said, ...) return (base.unpack(evaluate(base.pack(said), ...))) end
+local function judge(input, ...) return (base.unpack(evaluate(base.pack(input), ...))) end
 
 local function disputed(id) return { code = "disputed", id = id, text = "differs" } end
 
@@ -48,15 +48,15 @@ describe("a health report", function()
   end)
 
   it("reads what it has written", function()
-    local said = report("gbl", { problems = { NOTE, LAG }, wall_ms = 7, lua = ("5"):rep(15), leader_address = "a:1" })
-    local read = judge(judge(said))
-    for k, v in pairs(said) do assert.same(v, read[k]) end
+    local input = report("gbl", { problems = { NOTE, LAG }, wall_ms = 7, lua = ("5"):rep(15), leader_address = "a:1" })
+    local read = judge(judge(input))
+    for k, v in pairs(input) do assert.same(v, read[k]) end
   end)
 
   it("keeps 128 servers and 64 problems; a further problem still disables its server", function()
-    local said = report(("g"):rep(129), { problems = {} })
-    for i = 1, 65 do said.problems[i] = NOTE end
-    local read = judge(said, LAG)
+    local input = report(("g"):rep(129), { problems = {} })
+    for i = 1, 65 do input.problems[i] = NOTE end
+    local read = judge(input, LAG)
     assert.same({ 128, false, 64 }, { #read.servers, read.servers[3].good, #read.problems })
   end)
 

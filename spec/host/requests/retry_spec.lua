@@ -290,7 +290,7 @@ describe("a command that was forwarded to a leader that was lost", function()
     w.n2.host:status()
     lead(w, "n3")
     assert.are.equal("ok done 1 x", w.n2:answer(request_id))
-    -- the same, but the session is closed before the retry gets there
+    -- this time the session is closed before the retry arrives
     local second = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 20000 })
     w.n2:turn()
     w:take_forwards("n2")
@@ -468,7 +468,7 @@ describe("a command with a term", function()
     local w <close> = cluster()
     local s, term = open(w, "n1"), w.n1.host:status().term
     for _, id in ipairs { "n2", "n1" } do
-      w.n3:order("transfer", { id = id })
+      w.n3:run_admin("transfer", { id = id })
       w:advance(300)
     end
     assert.equal("leader", w.n1.host:status().role)

@@ -24,9 +24,9 @@ local function with_a_learner(settings)
   return w
 end
 
--- Milliseconds from now until the node has stopped, which is less than `most`.
-local function stops_after(w, node, most)
-  for ms = 0, most do
+-- Milliseconds from now until the node has stopped, which is less than `max`.
+local function stops_after(w, node, max)
+  for ms = 0, max do
     if node.stopped > 0 then return ms end
     w:advance(1)
   end

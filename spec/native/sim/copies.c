@@ -57,8 +57,8 @@ static void schedule(struct sim *sim, uint64_t delay_us)
 
 void copies_begin(struct sim *sim)
 {
-    uint64_t most_us = sim->plan.safety_us;
-    if (sim->options.copies) schedule(sim, draw_between(sim, STREAM_COPIES, most_us / 10, most_us / 2));
+    uint64_t max_us = sim->plan.safety_us;
+    if (sim->options.copies) schedule(sim, draw_between(sim, STREAM_COPIES, max_us / 10, max_us / 2));
 }
 
 static void copy_free(struct sim_copy *copy)

@@ -68,9 +68,9 @@ void retrying_plan(struct sim *sim)
     plan->loses_replies = (unsigned)DRAW(sim, 0, 30, 150);
     plan->pauses = (unsigned)DRAW(sim, 0, 10);
     plan->calls_max = (unsigned)DRAW(sim, 1, 3, SIM_CALLS);
-    uint64_t lives_ms = election_ms * DRAW(sim, 10, 20, 60);
+    uint64_t lifetime_ms = election_ms * DRAW(sim, 10, 20, 60);
     bool short_lived = DRAW(sim, 0, 1, 1);
-    if (short_lived) settings->session_timeout_ms = lives_ms > 1000 ? lives_ms : 1000;
+    if (short_lived) settings->session_timeout_ms = lifetime_ms > 1000 ? lifetime_ms : 1000;
     settings->session_window = DRAW(sim, 1, 3, 8, settings->session_window);
     settings->sessions_max = DRAW(sim, 2, sessions_max, sessions_max);
     settings->session_bytes_max = DRAW(sim, 65536, settings->session_bytes_max);

@@ -56,7 +56,7 @@ describe("JSON", function()
     refused "[99999999999999999999,00000000000000000001,2]"
   end)
 
-  it("passes over the mark that editors put before UTF-8", function()
+  it("skips a byte order mark", function()
     assert.equal('{"a":1}', again '\xef\xbb\xbf{"a":1}')
     refused "\xef\xbb\xbf"
   end)
@@ -138,7 +138,7 @@ describe("JSON", function()
   end)
 
   it("says line and column of what is wrong", function()
-    for json, place in pairs {
+    for json, position in pairs {
       ['{"a":1,\n "b":2,\n  oops}'] = "line 3 column 6", ["[1,2"] = "line 1 column 4", [""] = "line 1 column 0",
       ['{"a":1}x'] = "line 1 column 8", ['["\\q"]'] = "line 1 column 4", ['{"a":1,"a":2}'] = "line 1 column 10",
       ['\n\n"a\n"'] = "line 3 column", ["nul"] = "line 1 column 3", ["[1,]"] = "line 1 column 4",
@@ -146,7 +146,7 @@ describe("JSON", function()
       ["[01]"] = "line 1 column", ['"\\ud800"'] = "line 1 column",
     } do
       local text = refused(json)
-      assert.truthy(text:find(place, 1, true), ("%s: %s"):format(json, text))
+      assert.truthy(text:find(position, 1, true), ("%s: %s"):format(json, text))
       assert.is_nil(text:find("[\x80-\xff]"), "the text quotes foreign bytes")
     end
   end)

@@ -451,7 +451,7 @@ describe("an append's entries", function()
   local covered = base.measure(body)
   local entries = body:sub(covered + 1)
 
-  -- The same message with other entries behind it.
+  -- Decodes that message with other entries after it.
   local function with(array_bytes, entry_bytes)
     return wire.decode(framed(3, array_bytes .. entry_bytes, #array_bytes))
   end
@@ -503,12 +503,12 @@ describe("an append's entries", function()
 
   it("announced by the billion get no memory", function()
     for _, count in ipairs { 4, 1000, 0xffffffff } do
-      local text, room = expect.failure("bad_request", with(counted(count), entries:sub(1, 200)))
+      local text, capacity = expect.failure("bad_request", with(counted(count), entries:sub(1, 200)))
       assert.matches("200 bytes cannot hold " .. count .. " entries", text, 1, true)
-      assert.equal(0, room)
+      assert.equal(0, capacity)
     end
-    local _, room = wire.decode(wire.encode(frame))
-    assert.equal(3, room)
+    local _, capacity = wire.decode(wire.encode(frame))
+    assert.equal(3, capacity)
   end)
 
   it("must begin where the header says, and only an append may say so", function()

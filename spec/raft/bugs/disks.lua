@@ -152,7 +152,7 @@ return function(bug)
     c.a:propose "more"
     c.a:persist()
     c:ack("b", "a", 5, { round = 1 })
-    c:ack("b", "a", 4, { round = 1 }) -- the same round, and older
+    c:ack("b", "a", 4, { round = 1 }) -- an older answer of the same round
     assert.same({ false, 5, 2 }, { c.a:status().peers.b.forgot, c.a:status().peers.b.match, c:take "b" [2].round })
     assert.same({}, c.a.forgotten)
     assert.equal("ok", (c.a:transfer "b"))

@@ -1,4 +1,4 @@
--- Bugs whose guard is the host's, for the core knows ids and not disks, and indexes but nobody who waits at one
+-- Bugs that the host prevents, because the core knows neither the disk behind an id nor who waits at an index
 -- (see all.lua).
 local assert = require "luassert"
 local world = require "host.world"

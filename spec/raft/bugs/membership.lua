@@ -224,7 +224,7 @@ return function(bug)
     assert.equal("follower", c.a:role())
   end)
 
-  bug(38, "a server that was removed, lost its disk and joins again is not trusted with what its former self had",
+  bug(38, "a server that was removed, lost its disk and joins again is not trusted with what its old incarnation had",
     { "rejoined_trusted" }, function()
     local c = scenes.elected { run = { "a", "b" } }
     c.a:propose("x", "y")

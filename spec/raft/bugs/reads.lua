@@ -116,7 +116,7 @@ return function(bug)
     assert.same({ 2, 2 }, { c.b.reads[1], c.b.reads[2] })
   end)
 
-  bug(4, "a refusal echoes no round of a former term: its leader, restarted, counts from the beginning",
+  bug(4, "a refusal echoes no round of an earlier term: its leader, restarted, counts from the beginning",
     { "old_round_echoed" }, function()
     local c = led()
     c.a:read(1)
@@ -172,7 +172,7 @@ return function(bug)
   end)
 
   bug(nil, "a follower whose leader seems gone neither campaigns nor votes while a lease may rest on it",
-    { "hurry_breaks_lease", "gone_ends_promise" }, function()
+    { "early_election_breaks_lease", "gone_ends_promise" }, function()
     local c = led { leases = true }
     c:cut("a", "c")
     c:cut("c", "a")

@@ -1,4 +1,4 @@
--- Bugs whose guard is the store's, on a disk that loses what was not synced, and lies (see all.lua).
+-- Bugs that the store prevents, on a disk that loses what was not synced, and lies (see all.lua).
 local assert = require "luassert"
 local support = require "store.support"
 

@@ -3,7 +3,7 @@
 --   local cluster = Cluster.new { ids = { "a", "b", "c" } }
 --   cluster:elect "a"
 --   cluster.a:propose "x"        -- what follows waits: writes in a.writes, messages in the queue
---   cluster:settle()             -- ... until disks and network are released
+--   cluster:settle()             -- runs until disks and network are released
 --
 -- Times are the virtual clock's, in microseconds; the election timeout is Cluster.T, a heartbeat Cluster.HEARTBEAT.
 -- After every step it is checked that what left was true: votes, requests and acknowledgements are implied by what the
@@ -407,8 +407,8 @@ function Cluster:elect(id)
   return self[id]
 end
 
--- The same where the spec plays the peers: they grant whatever is asked of them. The leader's NOOP is left unwritten,
--- what it sends is in the peers' boxes.
+-- Elects a server whose peers the spec plays: they grant every request. The leader's NOOP is left unwritten, and its
+-- messages stay in the peers' boxes.
 function Cluster:crown(id)
   local server = self[id]
   self:timeout(id)

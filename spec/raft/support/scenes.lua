@@ -32,7 +32,7 @@ function M.elected(options)
   return c
 end
 
--- The same two heartbeats later.
+-- Returns a cluster two heartbeats after its election.
 function M.led(options)
   local c = M.elected(options)
   c:advance(2 * Cluster.HEARTBEAT)

@@ -66,7 +66,7 @@ describe("a handler", function()
     assert.equal("a, b", answer.body)
   end)
 
-  it("reads JSON by request:json(), or gets an error with the place", function()
+  it("reads JSON by request:json(), or gets an error with the position", function()
     local node = handling [[
       local value, err = request:json()
       if not value then return 400, { error = err, text = tostring(err) } end
@@ -510,17 +510,17 @@ describe("an app", function()
   end)
 
   it("is refused with a field that is misspelled; one of its own is only told", function()
-    for text, said in pairs {
+    for text, wanted in pairs {
       ["{ route = {} }"] = "an api has no `route`: it has `routes`", ["{ Routes = {} }"] = "it has `routes`",
       ["{ onEvent = print }"] = "it has `on_event`", ["{ started = print }"] = false, ["{ strat = print }"] = false,
       ["{ starts = print }"] = "it has `start`",
     } do
       local node = node_of.new()
       local ok, code, problem = node:load("return " .. text)
-      assert.same(said and { n = 2, nil, "script_error" } or { n = 2, true },
-        said and { n = 2, ok, code } or { n = 2, ok }, text)
-      assert.truthy(not said or problem:find(said, 1, true), problem)
-      assert.truthy(said or node:logged "warn: api.lua: nothing reads `st", text)
+      assert.same(wanted and { n = 2, nil, "script_error" } or { n = 2, true },
+        wanted and { n = 2, ok, code } or { n = 2, ok }, text)
+      assert.truthy(not wanted or problem:find(wanted, 1, true), problem)
+      assert.truthy(wanted or node:logged "warn: api.lua: nothing reads `st", text)
       node:close()
     end
   end)

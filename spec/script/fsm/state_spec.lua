@@ -366,10 +366,10 @@ describe("copy", function()
   it("has the same length on every node, also if the table has holes", function()
     local body = [[
       local lengths = {}
-      for places = 1, 255 do
+      for mask = 1, 255 do
         local t = { a = 1, b = 2, c = 3 }
-        for i = 8, 1, -1 do t[i] = places >> (i - 1) & 1 == 1 or nil end
-        lengths[places] = #copy(t)
+        for i = 8, 1, -1 do t[i] = mask >> (i - 1) & 1 == 1 or nil end
+        lengths[mask] = #copy(t)
       end
       return table.concat(lengths)]]
     local machines, first = {}, nil

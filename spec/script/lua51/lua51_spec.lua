@@ -180,7 +180,7 @@ describe("moonclave.lua51", function()
 
   describe("keeps compiled scripts without changing", function()
     -- The lowest value of a setting with which a new machine runs the text.
-    local function least(settings, name, low, high, text)
+    local function lowest_limit(settings, name, low, high, text)
       while low < high do
         settings[name] = (low + high) // 2
         if outcome(machine(settings), text) == 1 then high = settings[name] else low = settings[name] + 1 end
@@ -190,7 +190,7 @@ describe("moonclave.lua51", function()
 
     it("their steps", function()
       local text = ("local a = '%s' or 2 ^ 0.3 return 1"):format(("x"):rep(50000))
-      local steps = least({}, "command_steps_max", 20000, 200000, text)
+      local steps = lowest_limit({}, "command_steps_max", 20000, 200000, text)
       local enough, short = machine { command_steps_max = steps }, machine { command_steps_max = steps - 1 }
       for _ = 1, 3 do
         assert.equal(1, outcome(enough, text))
@@ -201,7 +201,7 @@ describe("moonclave.lua51", function()
     it("the memory that is left for others", function()
       local text = "local t = {} for i = 1, 100 do t[i] = ('x'):rep(20000) end for i = 1, 2000 do end return 1"
       local settings = { block_bytes_max = 1 << 20 }
-      settings.command_memory_max = least(settings, "command_memory_max", 1 << 20, 4 << 20, text) + 20000
+      settings.command_memory_max = lowest_limit(settings, "command_memory_max", 1 << 20, 4 << 20, text) + 20000
       local m = machine(settings)
       for i = 1, 600 do assert.equal(i, outcome(m, ("local a = '%s' return %d"):format(("x"):rep(30000), i))) end
       assert.equal(1, outcome(m, text))

@@ -1,4 +1,4 @@
--- The same outcome on every node: commands are swept across each limit, on machines with different histories. Every
+-- All nodes get the same outcome: commands are swept across each limit, on machines with different histories. Every
 -- machine has a Lua state of its own, and so another seed for the hashes of its strings.
 local fsm = require "native.machine"
 local merged = require "support.merged"

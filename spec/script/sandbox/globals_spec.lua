@@ -320,11 +320,11 @@ describe("the length of a Lua table", function()
     assert.equal(4, value "local t = { a = 1, b = 2, c = 3, d = 4 } t.a = nil t[1] = 1 t[2] = 2 t[4] = 4 return #t")
     assert.same({}, value [[
       local wrong = {}
-      for places = 0, 1023 do
+      for mask = 0, 1023 do
         local up, down, roomy = {}, { a = 1, b = 2, c = 3 }, { table.unpack({}, 1, 10) }
         for i = 1, 10 do
-          if places >> (i - 1) & 1 == 1 then up[i], roomy[i] = i, i end
-          if places >> (10 - i) & 1 == 1 then down[11 - i] = i end
+          if mask >> (i - 1) & 1 == 1 then up[i], roomy[i] = i, i end
+          if mask >> (10 - i) & 1 == 1 then down[11 - i] = i end
         end
         local n = #up
         local good = (n == 0 or up[n]) and not up[n + 1]
@@ -333,7 +333,7 @@ describe("the length of a Lua table", function()
           table.insert(t, "last")
           good = good and t[n + 1] == "last"
         end
-        if not good then wrong[#wrong + 1] = places end
+        if not good then wrong[#wrong + 1] = mask end
       end
       return wrong]])
   end)

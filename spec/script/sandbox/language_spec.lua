@@ -22,7 +22,7 @@ local function machine(body)
   return support.machine(files, { settings = { block_bytes_max = 65536 } })
 end
 
--- { what it returned }, or "CODE: MESSAGE" without the place.
+-- { what it returned }, or "CODE: MESSAGE" without the position.
 local function outcome(of)
   local code, reply, bytes = of:apply({ index = 2, term = 1 }, "run", { n = "5" })
   if code == "ok" then return type(reply) == "table" and #bytes == 1 and bytes or { reply } end

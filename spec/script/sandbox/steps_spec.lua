@@ -63,7 +63,7 @@ describe("counting steps", function()
 
   it("ends a command at the same step after any other", function()
     local app = support.app "for _ = 1, command.rounds do end"
-    local function most(before)
+    local function maximum(before)
       local machine, rounds = support.machine(app, options(5000)), 4000
       repeat
         rounds = rounds + 50
@@ -71,7 +71,7 @@ describe("counting steps", function()
       until machine:apply({ index = 2 }, "run", { rounds = rounds }) ~= "ok"
       return rounds
     end
-    assert.equal(most(0), most(777))
+    assert.equal(maximum(0), maximum(777))
   end)
 end)
 
