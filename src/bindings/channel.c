@@ -221,7 +221,7 @@ static void continue_connect(struct channel *channel)
     int problem = 0;
     socklen_t size = sizeof problem, own_size = sizeof own, peer_size = sizeof peer;
     if (getsockopt(channel->fd, SOL_SOCKET, SO_ERROR, &problem, &size) != 0) problem = errno;
-    if (problem == 0 && getpeername(channel->fd, (struct sockaddr *)&peer, &peer_size) != 0) return; /* not yet */
+    if (problem == 0 && getpeername(channel->fd, (struct sockaddr *)&peer, &peer_size) != 0) return; /* pending */
     /* If nobody listens on a port of this machine, the socket may get that port itself, and connect to itself. */
     if (problem == 0 && peer.ss_family != AF_UNIX &&
         getsockname(channel->fd, (struct sockaddr *)&own, &own_size) == 0 && own_size == peer_size &&

@@ -39,7 +39,7 @@ static void rpc_stamp(uint8_t *request, uint32_t id, uint32_t serial)
 {
     (void)serial;
     id = htonl(id);
-    memcpy(request + 3, &id, sizeof id); /* after 0x94, 0x00, 0xce */
+    memcpy(request + 3, &id, sizeof id); /* the id follows the bytes 0x94, 0x00, 0xce */
 }
 
 static void rpc_code(struct slice error, struct load_answer *answer)

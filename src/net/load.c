@@ -354,7 +354,7 @@ struct load *load_new(const struct load_options *options, struct load_state *sta
         const uint8_t *key = memmem(request.data, request.size, LOAD_KEY, sizeof LOAD_KEY - 1);
         load->key_end[i] = (size_t)(key - request.data) + sizeof LOAD_KEY - 1;
     }
-    (void)net_descriptors(); /* if there are too few, connecting reports it */
+    (void)net_descriptors(); /* raises the limit; if it stays too low, connecting fails */
     signal(SIGPIPE, SIG_IGN);
     random_init(&load->random, uv_hrtime());
     int status = uv_loop_init(&load->loop);

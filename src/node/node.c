@@ -216,7 +216,7 @@ static void close_all(struct node *node)
     host_free(node->host);
     snapshot_thread_free(node->snapshot_thread);
     log_thread_free(node->log_thread);
-    if (__lsan_do_leak_check != NULL) fsm_free(node->fsm); /* a large state takes seconds, and the process ends */
+    if (__lsan_do_leak_check != NULL) fsm_free(node->fsm); /* only for leak checks: freeing can take seconds */
     divergence_dump_wait(node);
     crash_marker_close(node);
     net_run_deferred(node->net); /* the remaining calls only free their memory */

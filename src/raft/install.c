@@ -146,7 +146,7 @@ void raft_send_snapshot(struct raft *raft, struct raft_peer *peer)
     if (peer->progress != RAFT_SNAPSHOT) begin_sending(raft, peer);
     if (raft_peer_gone(raft, peer)) {
         raft_peer_restart(peer, RAFT_PROBE, peer->match + 1);
-        peer->paused = true; /* until it answers (leader.c) */
+        peer->paused = true; /* until the follower answers (leader.c) */
         return;
     }
     drive(raft, peer);

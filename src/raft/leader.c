@@ -417,7 +417,7 @@ enum error_code raft_receive_append_result(struct raft *raft, const struct raft_
     } else {
         refused(raft, peer, result);
     }
-    if (peer->next <= raft->log.base.index) peer->paused = false; /* it answers, and needs a snapshot */
+    if (peer->next <= raft->log.base.index) peer->paused = false; /* the follower answers, and needs a snapshot */
     if (raft_reads_wait(raft)) raft_advance_reads(raft);
     return ERROR_OK;
 }

@@ -104,7 +104,7 @@ bool raft_caught_up(const struct raft *raft, const struct raft_peer *peer)
     if (peer->forgot) return false;
     if (catch_up->rounds == 0 || (catch_up->round_us >= limit_us && !lacks_nothing)) return false;
     if (catch_up->target != 0 && raft->now_us - catch_up->began_us >= limit_us) return false;
-    return raft->now_us - peer->contact_us < limit_us; /* with a round done, it has answered */
+    return raft->now_us - peer->contact_us < limit_us; /* contact_us is set after any round */
 }
 
 bool raft_stuck(const struct raft *raft, const struct raft_peer *peer)
@@ -184,7 +184,7 @@ static void append_configuration(struct raft *raft, struct raft_configuration *n
     struct buffer bytes = {0};
     raft_configuration_encode(next, &bytes);
     entry->type = RAFT_CONFIGURATION;
-    entry->payload = (struct raft_payload){NULL, buffer_slice(&bytes)}; /* copied where it is kept */
+    entry->payload = (struct raft_payload){NULL, buffer_slice(&bytes)}; /* the log makes its own copy */
     raft_append_own(raft, entry);
     buffer_deinit(&bytes);
     raft_configuration_deinit(next);

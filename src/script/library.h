@@ -57,12 +57,12 @@ struct library_module {
 };
 
 struct library_command {
-    const char *module;   /* It returns a table whose main(options) returns an exit status and a text. */
+    const char *module;   /* a module whose main(options) returns an exit status and a text */
     const char *program;  /* How the program was called. It becomes arg[0]. */
     struct slice options; /* one msgpack map */
     const struct library_module *modules;
     size_t module_count;
-    struct buffer *text; /* It gets the text that main returns, and may be null. */
+    struct buffer *text; /* receives the text that main returns; may be null */
 };
 
 /* Runs the command with all of Lua's libraries and the module "moonclave.library", whose read(file) is library_read.

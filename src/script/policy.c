@@ -17,7 +17,7 @@
 #define OWN_FILE   "policy.lua"
 
 struct policy_vm {
-    struct budget budget; /* It must be the first field, for budget_of. */
+    struct budget budget; /* must be the first field, for budget_of */
     lua_State *L;
     struct buffer bundle;      /* require reads modules from it. */
     struct buffer actions;     /* The actions for the last view. */

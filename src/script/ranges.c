@@ -30,7 +30,7 @@ void ranges_charge(lua_State *L, uint64_t steps)
 /* ---- the keys of the table at 1 ---- */
 
 struct keys {
-    const struct state_table *table; /* It is null for a plain table, which owns the strings of `sorted`. */
+    const struct state_table *table; /* null for a plain table, which owns the strings of `sorted` */
     struct state_key *sorted;
     lua_Integer count;
 };

@@ -35,9 +35,9 @@ lua_Integer value_count_keys(lua_State *L, int index);
 /* Pushes the reader's next value. false: malformed, nested deeper than VALUE_DEPTH_MAX, or a key is neither a string
  * nor an integer; then nothing is pushed. Empty arrays and maps without a string key are tagged. Integers above
  * 2^63-1 become floats. The functions differ in what becomes of null in a map: */
-bool value_push(lua_State *L, struct mp_reader *reader);           /* It is left out. For reports of nodes. */
-bool value_push_data(lua_State *L, struct mp_reader *reader);      /* It becomes `null`. For the data of apps. */
-bool value_push_arguments(lua_State *L, struct mp_reader *reader); /* It is left out of the outermost map only. */
+bool value_push(lua_State *L, struct mp_reader *reader);           /* omits nulls: for reports of nodes */
+bool value_push_data(lua_State *L, struct mp_reader *reader);      /* keeps them as `null`: for the data of apps */
+bool value_push_arguments(lua_State *L, struct mp_reader *reader); /* omits them in the outermost map only */
 
 /* Appends the value at `index` in canonical form. Raises if it contains anything but plain data, and says what and
  * where: ".items[3]: a function is not plain data". Then `out` has a part of it, which the caller removes. */

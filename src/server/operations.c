@@ -49,7 +49,7 @@ static const struct operation operations[] = {
 /* Is `asked` equal to `text`, or longer where that ends in '/'? */
 static bool matches(struct slice asked, const char *text, struct slice *rest)
 {
-    if (text == NULL || asked.size < 2 || asked.data[1] != (uint8_t)text[1]) return false; /* most rows, quickly */
+    if (text == NULL || asked.size < 2 || asked.data[1] != (uint8_t)text[1]) return false; /* a fast mismatch */
     size_t size = strlen(text);
     if (asked.size < size || memcmp(asked.data, text, size) != 0) return false;
     if ((text[size - 1] == '/') != (asked.size > size)) return false;

@@ -29,7 +29,7 @@ bool state_encode_within(const struct state_table *table, struct buffer *out, si
 {
     if (table->is_view) {
         buffer_append(out, table->packed->bytes, table->packed->size);
-        return table->count == 0 || out->size <= bytes_max; /* as below */
+        return table->count == 0 || out->size <= bytes_max; /* an empty table always fits */
     }
     bool object = state_is_object(table);
     encode_head(object, table->count, out);

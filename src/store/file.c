@@ -21,7 +21,7 @@ static char *resolve(sqlite3_vfs *vfs, const char *folder)
     size_t capacity = (size_t)vfs->mxPathname + 1;
     char *path = memory_zero(capacity, 1);
     int result = vfs->xFullPathname(vfs, folder, (int)capacity, path);
-    if ((result & 0xff) == SQLITE_OK) return path; /* SQLITE_OK_SYMLINK too */
+    if ((result & 0xff) == SQLITE_OK) return path; /* also accepts SQLITE_OK_SYMLINK */
     memory_free(path);
     return NULL;
 }

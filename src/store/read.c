@@ -79,7 +79,7 @@ enum error_code store_read(struct store *store, raft_index first, raft_index las
 {
     *entries = (struct store_entries){0};
     struct reading reading = {store, entries, first, 0, max_bytes};
-    bool more = !store->failure.code && first > store->durable.base.index; /* or else deleted, or waiting for that */
+    bool more = !store->failure.code && first > store->durable.base.index; /* older entries are compacted */
     while (more && first <= last && first <= INT64_MAX) {
         struct journal_span span = journal_span(store, first);
         if (span.last > last) span.last = last;

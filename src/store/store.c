@@ -184,8 +184,8 @@ enum error_code store_open(const struct store_options *options, struct store **o
         return ERROR_OK;
     }
     bool unadvised =
-        store->failure.code == ERROR_CORRUPT && !strstr(failure.text, STORE_REBUILD); /* SQLite's texts lack it */
-    store->failure = failure;                                                         /* closing then writes nothing */
+        store->failure.code == ERROR_CORRUPT && !strstr(failure.text, STORE_REBUILD); /* SQLite gives no advice */
+    store->failure = failure; /* a failed store closes without writing */
     store_close(store);
     return error_set(error, code, "%s%s", failure.text, unadvised ? ": " STORE_REBUILD : "");
 }

@@ -116,7 +116,7 @@ static void on_socket(uv_poll_t *poll, int status, int events)
 {
     uv_os_fd_t fd = -1;
     uv_fileno((uv_handle_t *)poll, &fd);
-    if (status < 0) uv_poll_start(poll, events = UV_READABLE | UV_WRITABLE, on_socket); /* libuv has stopped it */
+    if (status < 0) uv_poll_start(poll, events = UV_READABLE | UV_WRITABLE, on_socket); /* an error ends polling */
     act(fd, (events & UV_READABLE ? CURL_CSELECT_IN : 0) | (events & UV_WRITABLE ? CURL_CSELECT_OUT : 0));
 }
 

@@ -250,7 +250,7 @@ static enum error_code confine(const struct link_setup *setup, struct error *err
     lower_limit(RLIMIT_NOFILE, setup->files_max);
     if (setup->user != 0 && (setgroups(0, NULL) || setgid((gid_t)setup->group) || setuid((uid_t)setup->user)))
         return error_set(error, ERROR_USAGE, "a worker cannot run as --api-user (%s)", strerror(errno));
-    prctl(PR_SET_PDEATHSIG, SIGHUP); /* after setuid, which clears it */
+    prctl(PR_SET_PDEATHSIG, SIGHUP); /* only now, because setuid clears this setting */
     receive(MSG_DONTWAIT);           /* the node may have ended before that */
     return ERROR_OK;
 }

@@ -63,7 +63,7 @@ uint64_t access_owner(const struct access *access)
     struct slice name = slice_text(access->name);
     bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0 && slice_is_listed(name, "operator, node");
     if (has_secret || name.size == 0) return OWNER_OPERATOR;
-    return hash_bytes(name.data, name.size) | UINT64_C(1) << 63; /* never one of the owners without a token */
+    return hash_bytes(name.data, name.size) | UINT64_C(1) << 63; /* bit 63: never a reserved owner */
 }
 
 void access_redact(char *text)

@@ -170,6 +170,6 @@ void stop_begin(struct host *host)
     host->route_again = true; /* to refuse the parked requests */
     host_log(host, LOG_LEVEL_INFO, "stopping");
     event_send_empty(host, EVENT_STOPPING);
-    host->stop.transferring = true; /* if this node leads */
+    host->stop.transferring = true; /* matters only if this node leads */
     host->stop.transfer_until_us = now_us + host->settings.election_timeout_ms * 1000;
 }

@@ -384,7 +384,7 @@ static void configure(struct task *task, raft_index expected)
     if (code == ERROR_OK) {
         waiter_drop_body(task->waiter);
         await_entry(host, task->waiter, change.index, change.term);
-        waiter_wake_at(&host->waiters, task->waiter, task->waiter->deadline_us); /* it may have waited before */
+        waiter_wake_at(&host->waiters, task->waiter, task->waiter->deadline_us); /* cancels an earlier retry time */
     } else if (change.refusal == RAFT_REFUSAL_NO_CHANGE) {                       /* and no change is in progress */
         answer_number(host, task->waiter, "index", host->status.configuration_index);
     } else if (change.refusal == RAFT_REFUSAL_TOO_EARLY) {

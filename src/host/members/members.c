@@ -175,7 +175,7 @@ void host_removed(struct host *host, const char *by)
              "data folder",
              host->identity.id, by);
     stop_begin(host);
-    host->stop.save_until_us = 0; /* it will not start from this folder again */
+    host->stop.save_until_us = 0; /* the node will not start from this folder again */
 }
 
 /*
@@ -382,7 +382,7 @@ static void check_silence(struct host *host)
     for (size_t i = 0; i < host->status.peer_count; i++) {
         const struct raft_peer_status *peer = &host->status.peers[i];
         struct member *member = member_find(host, peer->id.text);
-        if (member == NULL) continue; /* it was removed */
+        if (member == NULL) continue; /* the server was removed */
         if (member->contact_us == 0) member->contact_us = host->now_us;
         if (peer->contact_us > member->contact_us) {
             if (member->silent) report_silence(host, EVENT_PEER_HEARD, member, peer->contact_us - member->contact_us);

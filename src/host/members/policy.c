@@ -217,7 +217,7 @@ static void check_promote(struct action *action)
     if (action->server->role == RAFT_VOTER) {
         UNSAFE(action, "it is a voter");
     } else if (strcmp(wants, WANTS_VOTER) == 0) {
-        action->postponed = true; /* in progress */
+        action->postponed = true; /* its promotion is in progress */
     } else if (strcmp(wants, WANTS_POLICY) != 0) {
         UNSAFE(action, "an operator wants it to be a learner");
     } else if (!peer->caught_up) {
@@ -232,7 +232,7 @@ static void check_leader(struct action *action)
     const struct host *host = action->host;
     const struct raft_peer_status *peer = peer_status(&host->status, action->id.text);
     if (is_self(host, action->id.text)) {
-        action->postponed = true; /* it leads already */
+        action->postponed = true; /* the server is the leader already */
     } else if (action->server->role != RAFT_VOTER) {
         UNSAFE(action, "only a voter can lead");
     } else if (!peer->caught_up || !policy_heard(host, action->id.text)) {

@@ -145,7 +145,7 @@ static enum error_code end(struct host *host, const struct raft_entry *entry, en
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     report_applying(host, 0);
     bool read = read_payload(entry->payload.bytes, &deploy);
-    assert(read); /* it was read when the DEPLOY began */
+    assert(read); /* the payload was read when the DEPLOY began */
     if (code != ERROR_OK) {
         host_log(host, LOG_LEVEL_INFO,
                  "the app %016" PRIx64 " is refused at index %" PRIu64 ", nothing has changed: %s",

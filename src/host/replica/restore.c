@@ -51,7 +51,7 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     host->snapshots->log_bytes = 0;
     buffer_clear(&host->snapshots->newest);
     raft_snapshot_meta_encode(meta, &host->snapshots->newest);
-    host->divergence->round = 0; /* that question is about the previous state */
+    host->divergence->round = 0; /* the open comparison is about the previous state */
     apply->app_loaded = false;
     host->app_error.code = ERROR_OK;
     apply->term = 0;

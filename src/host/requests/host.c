@@ -74,7 +74,7 @@ static void arm_timer(struct host *host)
 /* Completions reach the core at the end of the turn, so that many of them make one step and one acknowledgement. */
 static void report_disk(struct host *host, uint64_t sequence)
 {
-    if (sequence <= host->persist_done) return; /* was rolled back with an earlier one */
+    if (sequence <= host->persist_done) return; /* this write was rolled back with an earlier one */
     host->persist_done = host->persist_noted = sequence;
     monitor_write_ended(host);
     if (!host->disk_full) return;
@@ -137,7 +137,7 @@ void host_log_read(struct host *host, uint64_t token, const struct raft_entry *e
     if (code != ERROR_OK) {
         host_fatal(host, error);
     } else if (token & APPLY_TOKEN) {
-        bool wanted = token == host->apply->token; /* else it is from the log before a snapshot was installed */
+        bool wanted = token == host->apply->token; /* an old token is from before a snapshot's install */
         if (wanted) apply_log_read(host, entries, count);
     } else if (host_runs(host)) {
         struct raft_event event = {.type = RAFT_EVENT_LOG_READ};

@@ -67,7 +67,7 @@ void stop_turn(struct host *host)
                    host->bootstrap->stage != BOOTSTRAP_STORING && !saves;
     if (stop->stage == STOP_DRAINING && (drained || host->now_us >= stop->last_us)) {
         submit_send_refusals(host);
-        deploy_abandon(host); /* the next process starts it again; it has not killed this one */
+        deploy_abandon(host); /* not a crash: the next process repeats the deploy */
         if (host->apply->timers.firing) report_applying(host, 0);
         stop->stage = STOP_DONE;
         host->ready = false;

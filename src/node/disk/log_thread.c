@@ -11,7 +11,7 @@
 /* How often the watermark is synced, the files are checked, and maintenance is retried after a full disk. */
 #define CHECK_INTERVAL_NS UINT64_C(500000000)
 
-enum job_kind { JOB_PERSIST, JOB_BOOTSTRAP, JOB_READ, JOB_TASK, JOB_MAINTAIN /* only as a result */ };
+enum job_kind { JOB_PERSIST, JOB_BOOTSTRAP, JOB_READ, JOB_TASK, JOB_MAINTAIN /* a result, never a job */ };
 
 /* A job for the thread, or a result for the loop. */
 struct job {

@@ -16,7 +16,7 @@ bool history_check_space(struct history *history, raft_index newest, uint64_t re
     bool tight = known && (uint64_t)disk.f_bavail * disk.f_frsize < FREE_BYTES + 2 * meta->size;
     history->refusals = refusals;
     history->has_space = !refused && !tight && meta->size <= SNAPSHOT_BYTES;
-    return refused || (had && !history->has_space); /* what was refused may have been the cut itself */
+    return refused || (had && !history->has_space); /* the refused write may have been the compaction */
 }
 
 raft_index history_cut(struct history *history, raft_index released)

@@ -272,7 +272,7 @@ static uint64_t open_descriptors(void)
     if (folder == NULL) return 0;
     for (struct dirent *entry; (entry = readdir(folder)) != NULL;) count += entry->d_name[0] != '.';
     closedir(folder);
-    return count > 0 ? count - 1 : 0; /* the folder's own */
+    return count > 0 ? count - 1 : 0; /* without the descriptor of this listing */
 }
 
 static void write_process(struct buffer *out)

@@ -310,7 +310,7 @@ static struct outgoing *outgoing_new(struct node *node, const struct host_peer *
     char host[ADDRESS_MAX + 1];
     uint16_t port = 0;
     bool valid = raft_address_split(wanted->address, host, &port);
-    assert(valid); /* the host has checked it */
+    assert(valid); /* the host has checked the address */
     peer->node = node;
     peer->id = wanted->id;
     peer->report = (struct deferred){.run = report_lost, .context = peer};

@@ -162,7 +162,7 @@ enum error_code resp_parse(struct resp_parser *parser, struct slice input, size_
     }
     enum error_code code = parse_words(parser, input, bytes_max, command, used, error);
     bool complete = code == ERROR_OK && *used > 0 && command->count > 0;
-    if (complete && resumed) return resp_parse(parser, input, bytes_max, command, used, error); /* for all its words */
+    if (complete && resumed) return resp_parse(parser, input, bytes_max, command, used, error); /* collects all words */
     if (!complete) command->count = 0;
     return code;
 }

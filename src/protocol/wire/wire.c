@@ -144,7 +144,7 @@ static void write_field(const struct field *field, const struct wire_frame *fram
     }
 }
 
-/* Of an APPEND it writes only the array. */
+/* For an APPEND, writes only the array, without the entries. */
 static void body_write(const struct wire_frame *frame, struct buffer *out)
 {
     const struct field *fields = wire_fields(frame->type), *field;
@@ -165,7 +165,7 @@ static bool read_field(struct mp_reader *reader, const struct field *field, stru
     case FIELD_NUMBER:
         if (!mp_read_u64(reader, &number) || (field->max > 0 && number > field->max)) return false;
         field_set(field, &frame->message, number);
-        return field_get(field, &frame->message) == number; /* otherwise it does not fit */
+        return field_get(field, &frame->message) == number; /* false: the field is too narrow */
     case FIELD_BOOLEAN: return mp_read_boolean(reader, at);
     case FIELD_TEXT:
     case FIELD_ID:

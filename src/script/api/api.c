@@ -282,7 +282,7 @@ void api_reply(struct api *api, uint64_t request_id, const struct reply *reply)
 {
     assert(!api->running);
     uint64_t slot = request_id % (1u << SLOT_BITS);
-    if (slot >= api->slot_count || api->slots[slot]->request_id != request_id) return; /* It was cancelled. */
+    if (slot >= api->slot_count || api->slots[slot]->request_id != request_id) return; /* request cancelled */
     struct exchange *exchange = api->slots[slot];
     exchange->request_id = 0;
     retries_reply(&exchange->retries, reply);

@@ -97,9 +97,9 @@ struct exchange {
     struct thread thread;
     const struct route *route;
     struct retries retries;
-    bool relays;   /* It waits in cluster.relay. */
+    bool relays;   /* the handler waits in cluster.relay */
     bool relayed;  /* The node answers it. */
-    bool parked;   /* It has yielded, for a callback of luv to resume it. */
+    bool parked;   /* the handler has yielded; a luv callback resumes it */
     uint64_t term; /* For a task, the fence of its commands. 0 for a handler. */
     uint32_t slot;
     struct exchange *next_free;

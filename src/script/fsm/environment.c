@@ -18,8 +18,8 @@ static const char *const libraries[] = {"moonclave", "string",  "table", "math",
                                         "io",        "package", "debug", "coroutine", NULL};
 
 struct hint {
-    const char *library; /* It is null for a global. */
-    const char *names;   /* It is null for every missing function of the library. */
+    const char *library; /* null for a global */
+    const char *names;   /* null: every missing function of the library */
     const char *instead;
 };
 

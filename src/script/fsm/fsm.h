@@ -36,7 +36,7 @@ struct fsm_redis {
     char name[FSM_REDIS_NAME_MAX];
     int64_t arity; /* The number of words, including the name; negative: at least so many. */
     bool query, blocks;
-    bool dispatches; /* It runs other commands or queries that its client names, as EXEC and EVAL do. */
+    bool dispatches; /* runs other commands or queries that the client names, as EXEC and EVAL do */
 };
 /* Returns the app's table fsm.redis, sorted by name. It is borrowed until the next call of the machine. */
 const struct fsm_redis *fsm_redis_rows(const struct fsm *fsm, size_t *count);

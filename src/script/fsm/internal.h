@@ -15,12 +15,12 @@ struct fsm_handle {
     struct state_table *table;
     struct state_table *target; /* If not null, `table` is the placeholder of a link to this table. */
     bool has_links;             /* The table may have links in it, at any depth. */
-    bool is_adopted;            /* Its Lua value is a Lua table, not a userdata. */
+    bool is_adopted;            /* the handle is a Lua table, not a userdata */
     bool was_measured;          /* The script has asked for its length. */
 };
 
 struct fsm {
-    struct budget budget; /* It must be the first field, for budget_of. */
+    struct budget budget; /* must be the first field, for budget_of */
     struct settings settings;
     lua_State *L;
     struct state *state;

@@ -177,7 +177,7 @@ int fsm_handle_length(lua_State *L)
 /* The iterator's upvalues are a walk, the handle, and the options, whose strings the walk borrows. */
 struct walk {
     struct state_cursor cursor;
-    struct tree_range options; /* Its limit counts down. */
+    struct tree_range options; /* options.limit counts down */
 };
 
 static int walk_next(lua_State *L)

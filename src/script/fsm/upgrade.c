@@ -19,7 +19,7 @@
 #include <inttypes.h>
 
 struct fsm_upgrade {
-    struct fsm_call call; /* It is first, so that functions in `next` find the upgrade through it. */
+    struct fsm_call call; /* the first field, so that functions in `next` find the upgrade */
     struct fsm *next;
     struct fsm *fresh;           /* The VM to use after migrate; null: `next` is used. */
     lua_State *main, *coroutine; /* The threads of `next`. The coroutine is null if migrate does not run. */

@@ -25,7 +25,7 @@ static bool push_strings(lua_State *L, int first, int last)
         bytes += type == LUA_TSTRING ? lua_rawlen(L, i) : 64;
         lua_rawseti(L, -2, i - first + 1);
     }
-    budget_charge(L, (uint64_t)count + bytes / BYTES_PER_STEP); /* for what the app will do with them */
+    budget_charge(L, (uint64_t)count + bytes / BYTES_PER_STEP); /* prepays the app's work on the arguments */
     return i > last;
 }
 

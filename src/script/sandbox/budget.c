@@ -11,7 +11,7 @@
 #define SCRIPT_PARTS  5
 #define YOUNG_PERCENT 10     /* Lua collects young objects after so much growth. */
 #define COLLECT_BYTES 262144 /* Less memory is not worth a full collection. */
-#define CHARGED_MAX   16384  /* So many charged steps make the next instruction tick. */
+#define CHARGED_MAX   16384  /* after this many charged steps, the next instruction ticks */
 #define CENSUS_BYTES  64     /* A census is due every memory_max / CENSUS_BYTES steps. */
 #define CENSUS_CALLS  64     /* A census also waits for depth * depth / CENSUS_CALLS steps. */
 

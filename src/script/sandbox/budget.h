@@ -41,7 +41,7 @@ struct budget {
     lua_State *L;
     bool lua51;                            /* A script in Lua 5.1 is running. */
     int frozen;                            /* The registry's reference to the frozen set, or 0. */
-    const struct sandbox_handles *handles; /* It is null if scripts have no handles. */
+    const struct sandbox_handles *handles; /* null if scripts have no handles */
     uint64_t steps_max, memory_max, block_max;
     const char *setting_prefix;  /* The limits' settings begin with it: "command". */
     uint64_t retained;           /* These bytes count as memory until the command ends. */

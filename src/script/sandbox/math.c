@@ -127,7 +127,7 @@ static double logarithm(double x, double base)
 struct function {
     const char *name;
     unary *one;
-    binary *two; /* Its second argument is 1 by default, as in math.atan. */
+    binary *two; /* the second argument defaults to 1, as in math.atan */
 };
 
 /* The upvalue is a struct function. */

@@ -18,7 +18,7 @@ struct pattern {
     const uint8_t *subject, *subject_end;
     const uint8_t *pattern_end;
     uint64_t steps; /* These steps have not been charged yet. */
-    int depth;      /* So many more levels of recursion are allowed. */
+    int depth;      /* the levels of recursion that are left */
     int count;      /* The number of captures that have begun. */
     struct {
         const uint8_t *start;

@@ -55,7 +55,7 @@ static void follow(struct sim_node *node, raft_index index, size_t reply_size)
     raft_term term = ledger_term_of(&sim->ledger, host_raft(node->host), index);
     const struct sim_entry *known = ledger_entry(&sim->ledger, index, term);
     sim->ledger.followed = index;
-    if (!known) return; /* another check reports that */
+    if (!known) return; /* another check reports this case */
     ledger_record(&sim->ledger, index)->allowed = known->type == RAFT_COMMAND;
     if (known->type == RAFT_SETTINGS) settings_follow(sim, index, term);
     deploys_follow(node, index, term, known->type);

@@ -65,7 +65,7 @@ bool disk_begin(struct sim_node *node)
 {
     struct sim_disk *disk = &node->disk;
     assert(disk->count == 0);
-    if (disk->snapshots.lost) { /* the node has reported it, and an operator has seen that */
+    if (disk->snapshots.lost) { /* the node has reported the loss to an operator */
         disk_abandon(node);
         return false;
     } else if (disk->real) {

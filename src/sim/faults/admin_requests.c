@@ -166,7 +166,7 @@ static void judge_snapshot(struct sim_node *node, const struct reply *reply)
     uint64_t index = 0, size = 0;
     bool reported = mp_get_u64(reply->body, "index", &index) && mp_get_u64(reply->body, "size", &size);
     if (snapshot_is_diverged(node->sim, node->disk.snapshots.meta.state_hash))
-        return; /* the ledger does not keep those */
+        return; /* the ledger keeps no diverged snapshots */
     const struct sim_taken *taken = reported ? ledger_taken(&node->sim->ledger, index) : NULL;
     if (taken && taken->bytes.size == size && node->disk.snapshots.meta.index >= index) return;
     violate(node->sim, node, "admin_reply_true",

@@ -99,8 +99,8 @@ struct instruction {
     int new_pc;   /* Where the instruction begins in the new code, with all that is put before it. */
     int reserved; /* The value of CHARGE_RESERVE for a constructor's NEWTABLE and for its last SETLIST. */
     bool guarded;
-    bool may_clear; /* It may assign nil into a table. */
-    bool ends_list; /* It is the last SETLIST of a constructor that may have many items. */
+    bool may_clear; /* the instruction may assign nil into a table */
+    bool ends_list; /* the last SETLIST of a constructor that may have many items */
 };
 
 struct function {
@@ -108,7 +108,7 @@ struct function {
     struct buffer inner;                    /* The number of nested functions, and their rewritten dumps. */
     struct buffer captures;                 /* A byte for each nested function: the number of its upvalues. */
     const uint8_t *locals, *end;            /* The debug information about its variables. */
-    struct instruction *code;               /* It has count + 1 elements. */
+    struct instruction *code;               /* count + 1 elements */
     int count, line, registers;
     int last;             /* The RETURN that ends its source. Only trampolines follow. */
     bool is_nil[256];     /* Which of the first constants are nil. */

@@ -134,7 +134,7 @@ static void count_frame(struct census *census, lua_Debug *frame)
     }
     reach(census);
     if (!is_lua) return;
-    for (int i = -1; lua_getlocal(L, frame, i); i--) reach(census); /* `...` */
+    for (int i = -1; lua_getlocal(L, frame, i); i--) reach(census); /* the varargs */
     for (int i = 1; i <= slots; i++) {
         const char *name = lua_getlocal(L, frame, i);
         if (slots < census->registers || *name != '(' || strcmp(name, "(for state)") == 0)
