@@ -232,6 +232,12 @@ describe("a change of voters", function()
       { code, text })
   end)
 
+  cluster.it("is refused if a voter is named twice", function()
+    local text, asked = expect.exit(2, change_members("", "member", "set-voters", "n1", "n1", "n2", "--yes"))
+    assert.are.equal("moonclave: member set-voters: n1 is named twice\n", text)
+    assert.is_nil(asked)
+  end)
+
   cluster.it("says whom it waits for", function()
     local code, text, asked = change_members("", "member", "add", "n9", "127.0.0.1:1", "--learner")
     assert.are.same({ 0, "n9 does not answer yet. Waiting for it; start it with\n  " .. cluster.program ..

@@ -66,9 +66,11 @@ end
 
 -- Describes a change to exactly these voters. The results are like those of M.consequence.
 function M.consequence_of_all(ids, members)
-  local by_id, voters = {}, {}
+  local by_id, named, voters = {}, {}, {}
   for _, member in ipairs(members) do by_id[member.id] = member end
   for i, id in ipairs(ids) do
+    if named[id] then fail("usage", "%s is named twice", id) end
+    named[id] = true
     voters[i] = by_id[id] or fail("not_found", "there is no server %s among the members", id)
   end
   local text, loses_quorum = describe_tolerance(voters, members)
