@@ -90,6 +90,8 @@ describe("the command line", function()
     { { "repair", "log" }, 'there is no command "repair log": did you mean inspect log?' },
     { { "member", "zzzzzzzz" }, 'there is no command "member zzzzzzzz": `PROGRAM help member` lists them' },
     { { "member", "list", "n1" }, 'member list: unexpected argument "n1": see `PROGRAM help member list`' },
+    { { "member", "add", "n4", "nowhere" }, "member add: nowhere: an address is HOST:PORT" },
+    { { "member", "address", "n4", "nowhere" }, "member address: nowhere: an address is HOST:PORT" },
     { { "bench", "--sise", "3" }, "bench: there is no flag --sise: did you mean --size?" },
     { { "bench", "--qqqqqqqq" }, "bench: there is no flag --qqqqqqqq: see `PROGRAM help bench`" },
     { { "bench", "-c", "3" }, "bench: there is no flag -c: see `PROGRAM help bench`" },

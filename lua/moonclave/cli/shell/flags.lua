@@ -23,6 +23,11 @@ M.CONFIG = { "config", "a node's config file: use its secret_file and its addres
 
 function M.usage(text, ...) error(errors.new("usage", text:format(...)), 0) end
 
+-- Raises a usage error unless `text` has the form HOST:PORT.
+function M.check_address(text)
+  if not text:find "^.+:%d+$" then M.usage("%s: an address is HOST:PORT, as in 127.0.0.1:5001", text) end
+end
+
 local usage = M.usage
 
 local function dashed(name) return (name:gsub("_", "-")) end

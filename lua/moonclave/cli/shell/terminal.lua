@@ -3,6 +3,7 @@
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local errors = require "moonclave.client.errors"
+local flags = require "moonclave.cli.shell.flags"
 local moonclave = require "moonclave"
 local tty = require "moonclave.tty"
 
@@ -38,9 +39,7 @@ terminal.__close = function(self) self.client:close() end
 -- Connects to one node. Returns nil and the reason if the node does not answer. If the node refuses the credentials,
 -- the third result is an error that says so.
 local function open(address, seconds)
-  if not address:find "^.+:%d+$" then
-    fail("usage", "%s: an address is HOST:PORT, as in 127.0.0.1:5001", address)
-  end
+  flags.check_address(address)
   local client, err = moonclave.connect { addresses = { address }, timeout = seconds, session = false }
   if client then return client end
   if err.code == "unauthorized" then return nil, err.message, cluster.explain_refusal(err, address) end

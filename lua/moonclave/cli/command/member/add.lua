@@ -1,12 +1,16 @@
+local flags = require "moonclave.cli.shell.flags"
 local labels = require "moonclave.cli.shell.labels"
 
 return {
   summary = "add a node to the cluster",
   usage = "ID HOST:PORT [--learner] [--label zone=a] [--force] [flags]",
   help = [[
-The node must be running with --join and an empty data folder. It gets the log as a learner first and votes once it
-has caught up; this command waits until then. Use it to add learners, or to make a node vote at once: a node that is
-started with --join asks to be added by itself. If the membership policy refuses the node, its reason is printed.
+Run this command first, then start the node with --join and an empty data folder. The node gets the log as a learner
+and votes once it has caught up; this command waits until then. If the membership policy refuses the node, its reason
+is printed.
+
+You need this command only to add a learner, or to make a node vote at once: a node that is started with --join asks to
+be added by itself. Once it is a member, use `member promote` or `member demote` instead.
 
   moonclave member add n4 127.0.0.1:5004 --label zone=b
 ]],
@@ -17,6 +21,7 @@ started with --join asks to be added by itself. If the membership policy refuses
     { "label", "labels, as in zone=a", value = "NAME=TEXT,..." },
     { "force", "ignore the membership policy" },
   },
+  check = function(options) flags.check_address(options[2]) end,
   run = function(options, cluster)
     local answer = cluster:add { id = options[1], address = options[2], learner = options.learner or false,
       force = options.force or false, labels = labels.read("--label", options.label) }

@@ -1,3 +1,5 @@
+local flags = require "moonclave.cli.shell.flags"
+
 return {
   summary = "set the address of a node that is down",
   usage = "ID HOST:PORT [flags]",
@@ -9,6 +11,7 @@ address itself.
 ]],
   connects = true,
   arguments = { "ID", "HOST:PORT" }, needs = 2,
+  check = function(options) flags.check_address(options[2]) end,
   run = function(options, cluster)
     return cluster:admin("address", { id = options[1], address = options[2] }),
       ("%s is reached at %s"):format(options[1], options[2])
