@@ -89,6 +89,7 @@ describe("the command line", function()
     { { "member", "ad" }, 'there is no command "member ad": did you mean member add?' },
     { { "repair", "log" }, 'there is no command "repair log": did you mean inspect log?' },
     { { "member", "zzzzzzzz" }, 'there is no command "member zzzzzzzz": `PROGRAM help member` lists them' },
+    { { "member", "--json", "list" }, "flags go after the command: PROGRAM member list [flags]" },
     { { "member", "list", "n1" }, 'member list: unexpected argument "n1": see `PROGRAM help member list`' },
     { { "member", "add", "n4", "nowhere" }, "member add: nowhere: an address is HOST:PORT" },
     { { "member", "address", "n4", "nowhere" }, "member address: nowhere: an address is HOST:PORT" },

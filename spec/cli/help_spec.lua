@@ -78,6 +78,7 @@ describe("the commands", function()
     assert.is_truthy(groups.member and groups.repair)
     for group, subcommands in pairs(groups) do
       assert.same({ 0, help_of(group).whole }, { run(group .. " --help") })
+      assert.same({ 0, help_of(group).whole }, { run(group .. " help") })
       assert.same({ 2, help_of(group).whole }, { run(group) })
       assert.same({ 2, help_of(group).whole }, { run(group .. " --json") })
       for _, name in ipairs(subcommands) do
@@ -289,6 +290,7 @@ _moonclave
     assert.same({ "get", "list", "set" }, offered("config", ""))
     assert.same({ "an app", "data" }, offered("repair", "doctor", "--json", ""))
     assert.same({ "start", "status" }, offered("help", "sta"))
+    assert.same({ "add", "address" }, offered("help", "member", "ad"))
     assert.same({ "one.lua" }, offered("sim", "--", "on"))
   end)
 

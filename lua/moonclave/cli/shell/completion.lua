@@ -103,6 +103,10 @@ _moonclave() {
         return
     fi
     command=${words[1]}
+    if [[ $command == help && ${#words[@]} -eq 4 && $current != -* && ${words[2]} != -* ]]; then
+        _moonclave_offer "$(_moonclave_subcommands "${words[2]}")" "$current"
+        return
+    fi
     subcommands=$(_moonclave_subcommands "$command")
     if [[ -n $subcommands && ${#words[@]} -eq 3 ]]; then
         _moonclave_offer "$subcommands --help" "$current"

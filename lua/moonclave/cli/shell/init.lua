@@ -25,7 +25,18 @@ local function take_name(words)
   first = ({ ["--help"] = "help", ["-h"] = "help", ["--version"] = "version" })[first] or first
   local command = not first:find " " and commands.load(first)
   if not command then refuse_unknown(first) end
-  if not command.subcommands or not words[1] or words[1]:find "^%-" then return first end
+  if not command.subcommands or not words[1] then return first end
+  if words[1]:find "^%-" then
+    for _, word in ipairs(words) do
+      if commands.load(first .. " " .. word) then
+        flags.usage("flags go after the command: %s %s %s [flags]", arg[0], first, word)
+      end
+    end
+    return first
+  elseif words[1] == "help" then -- `member help add` is `help member add`
+    words[1] = first
+    return "help"
+  end
   local second = table.remove(words, 1)
   if not commands.load(first .. " " .. second) then refuse_unknown(second, first) end
   return first .. " " .. second
