@@ -241,6 +241,12 @@ describe("a change of voters", function()
     assert.is_nil(asked)
   end)
 
+  it("does not call other members followers while there is no leader", function()
+    local rows = require("moonclave.cli.shell.view").member_rows { { state = "follower", heard = true },
+      { state = "follower" } }
+    assert.are.same({ "follower", "unknown" }, { rows[1].state, rows[2].state })
+  end)
+
   cluster.it("says whom it waits for", function()
     local code, text, asked = change_members("", "member", "add", "n9", "127.0.0.1:1", "--learner")
     assert.are.same({ 0, "n9 does not answer yet. Waiting for it; start it with\n  " .. cluster.program ..
@@ -319,8 +325,8 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
   it("calls a member silent that has not answered the leader for seconds", function()
     local rows = require("moonclave.cli.shell.view").member_rows { { state = "follower", heard = false },
       { state = "follower", heard = false, contact_ms = 3000 }, { state = "follower", heard = false, contact_ms = 5 },
-      { state = "follower", heard = true, contact_ms = 3000 }, { state = "follower" } }
-    for i, row in ipairs(rows) do assert.are.equal(i <= 2 and "silent" or "follower", row.state) end
+      { state = "follower", heard = true, contact_ms = 3000 }, { state = "follower" }, { state = "leader" } }
+    for i = 1, 5 do assert.are.equal(i <= 2 and "silent" or "follower", rows[i].state) end
   end)
 
   cluster.it("says how long commits take, as the leader knows it", function()
