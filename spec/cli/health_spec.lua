@@ -44,7 +44,7 @@ describe("moonclave health", function()
     c:kill(two)
     cluster.eventually("unavailable", function()
       local status, output = health(c, leader)
-      return status == 3 and output:match "^unavailable: no leader since %d+%.%d s", output
+      return status == 3 and output:match "^unavailable: no leader for %d+%.%d s", output
     end)
     assert.equal(503, c:http(leader, "GET", "/v1/health").status)
     assert.equal(200, c:http(leader, "GET", "/healthz").status)
@@ -62,7 +62,7 @@ describe("moonclave health", function()
   cluster.it("notes a learner, and calls a lone voter what it is", function()
     local c <close> = cluster.started { nodes = 1 }
     local code, text = health(c, "n1")
-    assert.same({ 1, "degraded: 1 of 1 voters, no failure can be survived: three voters survive the loss of one\n" },
+    assert.same({ 1, "degraded: 1 of 1 voters, no failure can be survived: that takes at least three voters\n" },
       { code, text })
     c:join("n2", "n1")
     cluster.eventually("n2 votes", function() -- first it has to be let in

@@ -29,10 +29,10 @@ describe("a health report", function()
     ["degraded: 4 of 5 voters, survives the loss of 1"] = { report "ggggb" },
     ["degraded: 3 of 3 voters, survives the loss of 1: n1 is slow (and 1 more)"] = { report "ggg", SLOW, NOTE },
     ["degraded: 1 of 3 voters, no further failure can be survived: n3 lags"] = { report "gbg", LAG },
-    ["degraded: 2 of 2 voters, no failure can be survived: three voters survive the loss of one"] = { report "gg" },
+    ["degraded: 2 of 2 voters, no failure can be survived: that takes at least three voters"] = { report "gg" },
     ["unavailable: the nodes disagree: n1 differs"] = { report "ggg", disputed "n1" },
     ["degraded: 3 of 3 voters, survives the loss of 1: n2 differs"] = { report "ggg", disputed "n2" },
-    ["unavailable: no leader since 1.5 s"] = { { id = "n1", leaderless_ms = 1500 } },
+    ["unavailable: no leader for 1.5 s"] = { { id = "n1", leaderless_ms = 1500 } },
     ["unavailable: no leader: n3 lags"] = { { id = "n1" }, LAG },
   } do
     it("says " .. text, function() assert.equal(text, judge(table.unpack(case)).text) end)

@@ -68,8 +68,7 @@ static void write_summary(struct health_report *report)
         buffer_append_text(&text, "the nodes disagree");
     } else if (report->health == HEALTH_UNAVAILABLE) {
         buffer_append_text(&text, "no leader");
-        if (report->leaderless_ms > 0)
-            buffer_append_format(&text, " since %.1f s", (double)report->leaderless_ms / 1000);
+        if (report->leaderless_ms > 0) buffer_append_format(&text, " for %.1f s", (double)report->leaderless_ms / 1000);
     } else if (!report->leads) {
         buffer_append_format(&text, "as far as %s can tell; %s leads and knows more", report->id, report->leader);
     } else {
@@ -84,7 +83,7 @@ static void write_summary(struct health_report *report)
     if (reason != NULL) buffer_append_format(&text, ": %s%s%s", reason->id, reason->id[0] ? " " : "", reason->text);
     if (report->problem_count > 1) buffer_append_format(&text, " (and %zu more)", report->problem_count - 1);
     if (reason == NULL && report->leads && report->survives == 0)
-        buffer_append_text(&text, ": three voters survive the loss of one");
+        buffer_append_text(&text, ": that takes at least three voters");
     snprintf(report->text, sizeof report->text, "%.*s", (int)text.size, (const char *)text.data);
     buffer_deinit(&text);
 }

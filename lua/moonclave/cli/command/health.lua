@@ -32,7 +32,7 @@ local function ask_leader(cluster, report)
     if report.leads or report.leader_address == "" then break end
     local other, err = ask(cluster, report.leader_address)
     if not other then
-      add_silent(report, "leader_silent", report.leader, false, "leads, and does not answer here", err)
+      add_silent(report, "leader_silent", report.leader, false, "leads, but cannot be reached from here", err)
       break
     end
     report = other
@@ -55,7 +55,7 @@ local function ask_members(cluster, report)
         if problem.id == server.id or problem.id == "" then add(report, problem) end
       end
     elseif not is_listed(report, nil, server.id) then
-      add_silent(report, "no_answer", server.id, not report.leads, "does not answer here", answer.err)
+      add_silent(report, "no_answer", server.id, not report.leads, "cannot be reached from here", answer.err)
     end
   end
 end

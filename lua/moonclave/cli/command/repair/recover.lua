@@ -67,7 +67,7 @@ local function explain(about, others, compared)
   for i, server in ipairs(others) do ids[i] = server.id end
   print(view.describe(about))
   print((CONSEQUENCES:gsub("$compare", compared and "" or COMPARE):gsub("$(%a+)", { id = about.id, program = arg[0],
-    index = about.last_index, term = about.last_term, lost = table.concat(ids, " and "),
+    index = about.last_index, term = about.last_term, lost = table.concat(ids, ", "):gsub("(.*), ", "%1 and "),
     gone = table.concat(ids, ", ") })))
 end
 

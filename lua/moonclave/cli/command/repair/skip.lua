@@ -52,8 +52,8 @@ entry end without running, periodic ones too; the log names them.
     local index = options.index
     ask_members(cluster, index, options.force)
     if not options.yes then
-      cluster:confirm(("entry %d will never be applied, on any node. (`%s inspect log DATA --from %d --to %d` " ..
-        "shows the entry, on a stopped node.)"):format(index, arg[0], index, index))
+      cluster:confirm(("entry %d will never be applied on any node (`%s inspect log DATA --from %d --to %d` " ..
+        "shows it on a stopped node)"):format(index, arg[0], index, index))
     end
     return cluster:admin("skip", { index = index }), ("entry %d is skipped"):format(index)
   end,
