@@ -130,7 +130,7 @@ struct blob *blob_new(const void *data, size_t size)
 struct blob *blob_new_empty(size_t size)
 {
     assert(size <= SIZE_MAX - sizeof(struct blob));
-    struct blob *blob = memory_alloc(sizeof *blob + size);
+    struct blob *blob = block_resize(NULL, sizeof *blob + size);
     blob->references = 1;
     blob->size = size;
     blobs_alive++;
@@ -151,7 +151,7 @@ void blob_unref(struct blob *blob)
     assert(blob->references > 0);
     if (--blob->references) return;
     blobs_alive--;
-    memory_free(blob);
+    block_free(blob, sizeof *blob + blob->size);
 }
 
 size_t blob_count(void)

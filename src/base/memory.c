@@ -51,11 +51,6 @@ void *memory_grow(void *items, size_t count, size_t *capacity, size_t size)
 }
 
 /* For the one caller that can handle a failure: a VM whose owner then stops the node. */
-void *memory_try_resize(void *memory, size_t size)
-{
-    return realloc(memory, size ? size : 1);
-}
-
 char *memory_copy_text(const char *text)
 {
     size_t size = strlen(text) + 1;
@@ -93,4 +88,69 @@ void *memory_map(size_t size, bool huge)
 void memory_unmap(void *memory, size_t size)
 {
     munmap(memory, whole_pages(size));
+}
+
+/* ---- recycled blocks ---- */
+
+/* AddressSanitizer must see every block with its own size, and every free. */
+#if defined(__has_feature)
+#define SANITIZED __has_feature(address_sanitizer)
+#elif defined(__SANITIZE_ADDRESS__)
+#define SANITIZED 1
+#else
+#define SANITIZED 0
+#endif
+
+#define FREE_LISTS     64 /* List n holds blocks of 16 n + 8 bytes, which is how glibc's malloc rounds. */
+#define FREE_BYTES_MAX ((size_t)4 << 20)
+
+/* Each free block begins with a pointer to the next block of its list. */
+static _Thread_local struct {
+    void *lists[FREE_LISTS];
+    size_t bytes;
+} unused;
+
+static size_t list_of(size_t size)
+{
+    return SANITIZED || size > FREE_LISTS * 16 ? FREE_LISTS : (size + 7) / 16;
+}
+
+static void *take_unused(size_t list)
+{
+    void **block = unused.lists[list];
+    unused.lists[list] = *block;
+    unused.bytes -= list * 16 + 8;
+    return block;
+}
+
+void *block_try_resize(void *block, size_t size)
+{
+    size_t list = list_of(size);
+    if (list < FREE_LISTS) size = list * 16 + 8;
+    if (block) return realloc(block, size);
+    return list < FREE_LISTS && unused.lists[list] ? take_unused(list) : malloc(size);
+}
+
+void *block_resize(void *block, size_t size)
+{
+    void *resized = block_try_resize(block, size);
+    if (!resized) memory_fail(size);
+    return resized;
+}
+
+/* Full lists are emptied, because they may hold sizes that are no longer needed. */
+void block_free(void *block, size_t size)
+{
+    size_t list = list_of(size);
+    if (!block || list == FREE_LISTS) {
+        free(block);
+        return;
+    }
+    *(void **)block = unused.lists[list];
+    unused.lists[list] = block;
+    unused.bytes += list * 16 + 8;
+    if (unused.bytes < FREE_BYTES_MAX) return;
+    for (list = 0; list < FREE_LISTS; list++) {
+        while (unused.lists[list]) free(take_unused(list));
+    }
 }

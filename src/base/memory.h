@@ -13,9 +13,15 @@ void *memory_zero(size_t count, size_t size);                 /* zeroed; overflo
 void *memory_resize(void *memory, size_t count, size_t size); /* realloc of count * size, overflow-checked */
 /* Returns the array with capacity for one more item after `count`; a full array doubles. `size` is that of an item. */
 void *memory_grow(void *items, size_t count, size_t *capacity, size_t size);
-void *memory_try_resize(void *memory, size_t size); /* may fail: null, and `memory` is unchanged */
 char *memory_copy_text(const char *text);
 void memory_free(void *memory);
+
+/* Blocks are for what every request allocates: Lua's values, waiters, blobs, jobs. Each thread keeps up to 4 MiB of
+ * small freed blocks for reuse, because they are freed in bursts that overflow the cache of malloc. Resizing null
+ * allocates. `size` is above 0, and block_free must get the size that the block was last given. */
+void *block_resize(void *block, size_t size);
+void *block_try_resize(void *block, size_t size); /* Returns null if memory is out, and leaves `block` unchanged. */
+void block_free(void *block, size_t size);
 
 /* Zeroed pages from the system, at a multiple of MEMORY_HUGE_PAGE. `huge` asks for huge pages, or for small ones. */
 #define MEMORY_HUGE_PAGE ((size_t)2 << 20)

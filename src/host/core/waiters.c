@@ -183,7 +183,7 @@ void waiters_deinit(struct waiters *waiters)
 {
     for (size_t i = 0; i < waiters->count; i++) {
         waiter_drop_body(waiters->heap[i]);
-        memory_free(waiters->heap[i]);
+        block_free(waiters->heap[i], sizeof(struct waiter));
     }
     for (int i = 0; i < WAITER_TABLES; i++) memory_free(waiters->tables[i].slots);
     memory_free(waiters->heap);
@@ -191,7 +191,7 @@ void waiters_deinit(struct waiters *waiters)
 
 struct waiter *waiter_new(struct waiters *waiters, uint64_t deadline_us)
 {
-    struct waiter *waiter = memory_alloc(sizeof *waiter);
+    struct waiter *waiter = block_resize(NULL, sizeof *waiter);
     *waiter = (struct waiter){.state = WAITER_ARRIVED, .arrival = ++waiters->arrivals};
     waiter->deadline_us = waiter->wake_us = deadline_us;
     list_append(&waiters->lists[WAITER_ARRIVED], waiter);
@@ -211,7 +211,7 @@ void waiter_free(struct waiters *waiters, struct waiter *waiter)
     assert(waiters->bytes >= waiter->size);
     waiters->bytes -= waiter->size;
     list_remove(waiter);
-    memory_free(waiter);
+    block_free(waiter, sizeof *waiter);
 }
 
 void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_state state)

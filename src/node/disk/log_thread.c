@@ -57,12 +57,12 @@ struct log_thread {
 
 static struct job *job_copy(const struct job *job)
 {
-    return memcpy(memory_alloc(sizeof *job), job, sizeof *job);
+    return memcpy(block_resize(NULL, sizeof *job), job, sizeof *job);
 }
 
 static void jobs_free(struct jobs *jobs)
 {
-    for (struct job *job; (job = STAILQ_FIRST(jobs)) != NULL; memory_free(job)) {
+    for (struct job *job; (job = STAILQ_FIRST(jobs)) != NULL; block_free(job, sizeof *job)) {
         STAILQ_REMOVE_HEAD(jobs, link);
         buffer_deinit(&job->configuration);
         store_entries_free(&job->entries);

@@ -20,13 +20,13 @@ void *heap_allocate(void *context, void *block, size_t old_size, size_t size)
     struct heap *heap = context;
     size_t before = block ? old_size : 0; /* Without a block, old_size is the type of the new value. */
     if (size == 0) {
-        memory_free(block);
+        block_free(block, before);
         heap->used -= before;
         return NULL;
     }
     if (heap->limited && size > before && heap->used + (size - before) > heap->max) return NULL;
     heap->used += size - before;
-    return memory_resize(block, 1, size);
+    return block_resize(block, size);
 }
 
 uint64_t budget_cpu_ns(void)
@@ -148,7 +148,7 @@ void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
     size_t before = block ? old_size : 0; /* Without a block, old_size is the type of the new value. */
     bool is_string = !block && old_size == LUA_TSTRING;
     if (size == 0) {
-        memory_free(block);
+        block_free(block, before);
         budget->memory_used -= before;
         return NULL;
     }
@@ -157,7 +157,7 @@ void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
         return NULL;
     }
     if (size > before && budget->fail_in > 0 && --budget->fail_in == 0) budget->exhausted = true;
-    void *resized = size > before && budget->exhausted ? NULL : memory_try_resize(block, size);
+    void *resized = size > before && budget->exhausted ? NULL : block_try_resize(block, size);
     if (!resized) {
         budget->exhausted = true;
         if (size > before) return NULL;
