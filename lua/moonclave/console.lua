@@ -1,12 +1,18 @@
 -- Adapts Lua for the console (src/script/console), which runs this in each new Lua state.
--- luacheck: globals dofile loadfile collectgarbage warn os load print next type
+-- luacheck: globals dofile loadfile collectgarbage warn os load print next type status members null
 -- luacheck: read globals count
-local write, handle, is_handle, name_of, next_in = ...
+local write, report, null_value, handle, is_handle, name_of, next_in = ...
 local error, select, tostring, load_any, next_plain, type_plain = error, select, tostring, load, next, type
 local count_keys = count
 
 dofile, loadfile, collectgarbage, warn = nil, nil, nil, nil
 os = { time = os.time, clock = os.clock, date = os.date, difftime = os.difftime }
+
+null = null_value
+
+function status() return report "status" end
+
+function members() return report "members" end
 
 -- Only text is accepted, because invented bytecode could crash the node.
 function load(text, name, _, ...) return load_any(text, name or "=load", "t", ...) end

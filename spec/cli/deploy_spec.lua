@@ -108,10 +108,10 @@ describe("deploy", function()
       return made
     end
     local old = machine "state.ids = moonclave.object { 1, 2 } expire(state.ids, 1, 10)"
+    local changes = require "moonclave.cli.deploy.changes".between(old, machine "state.ids = { 1, 2 }")
     local bundle = fsm.bundle { ["fsm.lua"] = "" }
     local found = { report = { warnings = {} }, app = { bundle = bundle }, contents = fsm.files(bundle), about = {},
-      trial = { changes = old:changes(machine "state.ids = { 1, 2 }"), before = old:names(), after = old:names(),
-        commands = {} } }
+      trial = { changes = changes, before = old:names(), after = old:names(), commands = {} } }
     report.complete(found)
     assert.same({ { change = "changed", path = "ids", before = "a JSON object", after = "a JSON array" } },
       found.report.state.first)

@@ -525,7 +525,7 @@ int luaopen_moonclave_channel(lua_State *L)
     new_object(L, PACKED, sizeof(struct buffer), 0);
     lua_pushcclosure(L, pack, 1);
     lua_setfield(L, -2, "pack");
-    set_value_constructors(L);
+    value_add_constructors(L);
     set_text(L, "version", MOONCLAVE_VERSION);
     return 1;
 }

@@ -7,6 +7,8 @@
 #include "bindings/modules.h"
 #include "script/bundle.h"
 #include "script/ranges.h"
+#include "script/tree.h"
+#include "script/values.h"
 
 static void keep_line(void *context, const char *text)
 {
@@ -63,15 +65,9 @@ static int replies_of_batch(lua_State *L)
 /* files(bundle): {path = contents}, and the hash */
 static int files(lua_State *L)
 {
-    struct slice bundle = check_slice(L, 1), path, contents;
-    lua_newtable(L);
-    for (size_t i = 0; bundle_each(bundle, i, &path, &contents); i++) {
-        push_slice(L, path);
-        push_slice(L, contents);
-        lua_rawset(L, -3);
-    }
-    lua_pushinteger(L, (lua_Integer)bundle_hash(bundle));
-    return 2;
+    struct slice bundle = check_slice(L, 1), listed;
+    if (!mp_map_get(bundle, "files", &listed) || !value_push_bytes(L, listed)) lua_newtable(L);
+    return 1 + push_u64(L, bundle_hash(bundle));
 }
 
 /* ---- a machine ---- */
@@ -148,15 +144,48 @@ static int machine_hash(lua_State *L)
     return push_u64(L, self->machine.hash(self->fsm));
 }
 
-static int machine_encode(lua_State *L)
+/* Returns the table that machine:scan has given as argument 2, or the root for nil. */
+static const struct state_table *check_table(lua_State *L)
 {
-    struct machine_object *self = check_machine(L, 1);
-    struct buffer out = {0};
-    self->machine.encode(self->fsm, &out);
-    return push_buffer(L, &out);
+    const struct fsm *fsm = check_machine(L, 1)->fsm;
+    return lua_islightuserdata(L, 2) ? lua_touserdata(L, 2) : state_root(fsm_state(fsm));
 }
 
-/* machine:state(): the whole state as a Lua table */
+static int scan_next(lua_State *L)
+{
+    struct state_key key;
+    struct state_value value;
+    if (!state_scan_next(lua_touserdata(L, lua_upvalueindex(1)), &key, &value)) return 0;
+    tree_push_key(L, key);
+    if (tree_push_plain(L, value)) return 2;
+    lua_pushlightuserdata(L, value.table);
+    push_u64(L, state_count(value.table));
+    push_u64(L, state_height(value.table));
+    push_boolean(L, state_is_object(value.table));
+    return 5;
+}
+
+/* machine:scan(table): an iterator over the sorted keys and values of a table of the state; nil is the root. A nested
+ * table is a pointer, followed by its number of keys, its height, and whether it is an object. The caller must keep the
+ * machine alive and unchanged while it uses an iterator or a pointer. */
+static int machine_scan(lua_State *L)
+{
+    const struct state_table *table = check_table(L);
+    state_scan(lua_newuserdatauv(L, sizeof(struct state_cursor), 0), table, NULL);
+    lua_pushcclosure(L, scan_next, 1);
+    return 1;
+}
+
+/* machine:encode(table, bytes_max): the table, by default the whole state, as msgpack; nil if it is larger */
+static int machine_encode(lua_State *L)
+{
+    struct buffer out = {0};
+    bool fits = state_encode_within(check_table(L), &out, (size_t)luaL_optinteger(L, 3, LUA_MAXINTEGER));
+    push_buffer(L, &out);
+    return fits;
+}
+
+/* machine:state(table): the table, by default the whole state, as a Lua table */
 static int machine_state(lua_State *L)
 {
     machine_encode(L);
@@ -188,14 +217,11 @@ static int machine_traceback(lua_State *L)
     return push_slice(L, fsm_traceback(check_machine(L, 1)->fsm));
 }
 
-/* machine:changes(after): how the other machine's state differs (common/changes.c) */
-static int machine_changes(lua_State *L)
+/* machine:expiries(): the number of keys that will expire */
+static int machine_expiries(lua_State *L)
 {
-    const struct machine_object *before = check_machine(L, 1), *after = check_machine(L, 2);
-    push_changes(L, fsm_state(before->fsm), fsm_state(after->fsm));
-    set_u64(L, "expiries_before", before->machine.pending(before->fsm).expiries);
-    set_u64(L, "expiries_after", after->machine.pending(after->fsm).expiries);
-    return 1;
+    struct machine_object *self = check_machine(L, 1);
+    return push_u64(L, self->machine.pending(self->fsm).expiries);
 }
 
 /* machine:snapshot_begin(): the hash. snapshot_step(work): bytes, more. snapshot_end() */
@@ -286,7 +312,8 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"types", machine_types},
         {"logged", machine_logged},
         {"traceback", machine_traceback},
-        {"changes", machine_changes},
+        {"scan", machine_scan},
+        {"expiries", machine_expiries},
         {"snapshot_begin", machine_snapshot_begin},
         {"snapshot_step", machine_snapshot_step},
         {"snapshot_end", machine_snapshot_end},
@@ -312,7 +339,7 @@ int luaopen_moonclave_fsm(lua_State *L)
     lua_newtable(L);
     ranges_functions(L, &plain);
     lua_setfield(L, -2, "ranges");
-    set_value_constructors(L);
+    value_add_constructors(L);
     set_text(L, "BATCH", BATCH_NAME);
     return 1;
 }

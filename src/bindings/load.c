@@ -10,8 +10,8 @@
  *                           Runs "connect", "fill", "warmup", "measure" or "drain" for up to this time.
  *   load:close() -> state   Requests without an answer count as errors.
  *
- * A state is { connected, filled, jobs, why, server, refused, foreign, put = figures, get = figures, errors = { { code,
- * count }, ... } }. Figures are { succeeded, failed, p50_ms, p99_ms, p99_9_ms, max_ms }.
+ * A state is { connected, filled, jobs, why, server, refused, wrong_protocol, put = figures, get = figures, errors =
+ * { { code, count }, ... } }. Figures are { succeeded, failed, p50_ms, p99_ms, p99_9_ms, max_ms }.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -42,16 +42,6 @@ static void rpc_stamp(uint8_t *request, uint32_t id, uint32_t serial)
     memcpy(request + 3, &id, sizeof id); /* the id follows the bytes 0x94, 0x00, 0xce */
 }
 
-static void rpc_code(struct slice error, struct load_answer *answer)
-{
-    struct slice code, name = slice_text("?");
-    struct mp_reader reader;
-    if (mp_map_get(error, "code", &code) && (reader = mp_reader_of(code), !mp_read_string(&reader, &name)))
-        name = slice_text("?");
-    snprintf(answer->code, sizeof answer->code, "%.*s", (int)(name.size < LOAD_WHY_MAX ? name.size : LOAD_WHY_MAX),
-             (const char *)name.data);
-}
-
 /* Reads only the first bytes of a complete message: [1, id, nil, result] is 0x94 0x01 id 0xc0 ... */
 static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
 {
@@ -68,7 +58,8 @@ static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_
     answer->id = (uint32_t)id;
     answer->failed = reader.at[0] != 0xc0;
     answer->empty = reader.end - reader.at == 2 && reader.at[1] == 0xc0;
-    if (answer->failed) rpc_code(slice_of(reader.at, (size_t)(reader.end - reader.at)), answer);
+    struct slice error = slice_of(reader.at, (size_t)(reader.end - reader.at));
+    if (answer->failed && !mp_get_text(error, "code", answer->code, sizeof answer->code)) strcpy(answer->code, "?");
     return (ptrdiff_t)size;
 }
 

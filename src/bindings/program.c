@@ -10,8 +10,8 @@
  *   event_types() -> names           Returns the names of base/types/event.h.
  *   judge(report) -> report          Evaluates a node's health report again (host/requests/health_report.h).
  *   nearest(wrong, names) -> name    Returns the name that is closest to a mistyped one, or nil if none is close.
- *   library(name, compiled) -> path  Calls library_folder (script/library.h), and raises its error.
- *   path() -> text                   Returns the path of the running program.
+ *   path(file) -> text               Returns the absolute path of a file without links, or nil. The default file is
+ *                                    the running program.
  *   protect_output(path)             Turns SIGPIPE and SIGXFSZ into errors of `write`. Until the next call, SIGINT and
  *                                    SIGTERM remove the file at `path`, if one is given, and then end the program.
  *
@@ -32,7 +32,6 @@
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
 #include "raft/configuration.h"
-#include "script/library.h"
 #include "store/store.h"
 
 #include <arpa/inet.h>
@@ -247,20 +246,10 @@ static int protect_output(lua_State *L)
     return 0;
 }
 
-static int library(lua_State *L)
-{
-    struct buffer path = {0};
-    struct error error;
-    if (library_folder(luaL_checkstring(L, 1), lua_toboolean(L, 2), &path, &error) == ERROR_OK)
-        return push_buffer(L, &path);
-    return luaL_error(L, "%s", error.text);
-}
-
-static int program_path(lua_State *L)
+static int real_path(lua_State *L)
 {
     char path[PATH_MAX];
-    ssize_t length = readlink("/proc/self/exe", path, sizeof path);
-    return length > 0 && (size_t)length < sizeof path ? push_slice(L, slice_of(path, (size_t)length)) : 0;
+    return push_text(L, realpath(luaL_optstring(L, 1, "/proc/self/exe"), path));
 }
 
 int luaopen_moonclave_program(lua_State *L)
@@ -281,8 +270,7 @@ int luaopen_moonclave_program(lua_State *L)
         {"sync", sync_file},
         {"sync_parent", sync_parent},
         {"listen", listen_on},
-        {"library", library},
-        {"path", program_path},
+        {"path", real_path},
         {"protect_output", protect_output},
         {NULL, NULL},
     };

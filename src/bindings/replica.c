@@ -21,10 +21,10 @@
 #include "raft/entry.h"
 #include "raft/snapshot_meta.h"
 #include "script/fsm/fsm.h"
+#include "script/sandbox/budget.h"
+#include "script/tree.h"
 #include "script/values.h"
 #include "state/state.h"
-
-#include <time.h>
 
 #define REPLICA "moonclave.replica"
 
@@ -40,10 +40,8 @@ struct replica {
 
 static uint64_t processor_us(void *context)
 {
-    struct timespec now;
     (void)context;
-    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
-    return (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_nsec / 1000;
+    return budget_cpu_ns() / 1000;
 }
 
 static void on_fatal(void *context, const struct error *error)
@@ -168,8 +166,7 @@ static void note_write(void *context, uint64_t path_hash, const struct state_key
 {
     mp_write_array(context, key != NULL ? 2 : 1);
     mp_write_integer(context, (int64_t)path_hash);
-    if (key != NULL)
-        state_encode_value(key->is_string ? state_string(key->string) : state_integer(key->integer), context);
+    if (key != NULL) tree_write_key(*key, context);
 }
 
 /* Sets a field to the list of the msgpack values that follow each other in `values`. */

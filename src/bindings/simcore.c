@@ -290,8 +290,7 @@ static int simulation_status(lua_State *L)
     struct buffer out = {0};
     if (!sim_status(self->sim, check_node(L, self, 2), &out)) return 0;
     push_buffer(L, &out);
-    struct mp_reader reader = mp_reader_of(check_slice(L, -1));
-    return value_push(L, &reader);
+    return value_push_bytes(L, check_slice(L, -1));
 }
 
 /* state(node) -> value, or nil: the node is down */
@@ -388,6 +387,6 @@ int luaopen_moonclave_simcore(struct lua_State *L)
     };
     define_type(L, SIMULATION, methods);
     luaL_newlib(L, functions);
-    set_value_constructors(L);
+    value_add_constructors(L);
     return 1;
 }

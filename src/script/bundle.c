@@ -148,11 +148,9 @@ enum error_code bundle_verify(struct slice bundle, struct error *error)
     const struct mp_limits limits = {.depth = 2, .elements = BUNDLE_BYTES_MAX, .bytes = BUNDLE_BYTES_MAX + 65536};
     struct error why = {0};
     if (mp_check(bundle, &limits, &why)) return error_set(error, ERROR_SCRIPT, "the bundle is damaged: %s", why.text);
-    struct slice value, files, contents;
+    struct slice files, contents;
     uint64_t version;
-    if (!mp_map_get(bundle, "version", &value)) return error_set(error, ERROR_SCRIPT, "the bundle has no version");
-    struct mp_reader reader = mp_reader_of(value);
-    if (!mp_read_u64(&reader, &version)) return error_set(error, ERROR_SCRIPT, "the bundle's version is not a number");
+    if (!mp_get_u64(bundle, "version", &version)) return error_set(error, ERROR_SCRIPT, "the bundle has no version");
     if (format_check(version, "the bundle", error) != ERROR_OK) return ERROR_VERSION;
     if (!mp_map_get(bundle, "files", &files)) return error_set(error, ERROR_SCRIPT, "the bundle has no files");
     if (hash_bytes(files.data, files.size) != bundle_hash(bundle))
@@ -163,30 +161,12 @@ enum error_code bundle_verify(struct slice bundle, struct error *error)
 
 bool bundle_file(struct slice bundle, const char *path, struct slice *contents)
 {
-    struct slice files, value;
-    if (!mp_map_get(bundle, "files", &files) || !mp_map_get(files, path, &value)) return false;
-    struct mp_reader reader = mp_reader_of(value);
-    return mp_read_string(&reader, contents);
+    struct slice files;
+    return mp_map_get(bundle, "files", &files) && mp_get_string(files, path, contents);
 }
 
 uint64_t bundle_hash(struct slice bundle)
 {
-    struct slice value;
-    uint64_t hash = 0;
-    if (!mp_map_get(bundle, "hash", &value)) return 0;
-    struct mp_reader reader = mp_reader_of(value);
-    return mp_read_u64(&reader, &hash) ? hash : 0;
-}
-
-bool bundle_each(struct slice bundle, size_t i, struct slice *path, struct slice *contents)
-{
-    struct slice files;
-    uint32_t count;
-    if (!mp_map_get(bundle, "files", &files)) return false;
-    struct mp_reader reader = mp_reader_of(files);
-    if (!mp_read_map(&reader, &count) || i >= count) return false;
-    for (size_t skipped = 0; skipped < 2 * i; skipped++) {
-        if (!mp_skip(&reader, NULL)) return false;
-    }
-    return mp_read_string(&reader, path) && mp_read_string(&reader, contents);
+    uint64_t hash;
+    return mp_get_u64(bundle, "hash", &hash) ? hash : 0;
 }

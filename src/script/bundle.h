@@ -29,7 +29,5 @@ enum error_code bundle_verify(struct slice bundle, struct error *error);
 /* Finds a file, whose contents are borrowed from the bundle. Returns false if there is none. */
 bool bundle_file(struct slice bundle, const char *path, struct slice *contents);
 uint64_t bundle_hash(struct slice bundle); /* Returns the hash that the bundle states, or 0. */
-/* Gets the path and the contents of file i, counted from 0. Returns false after the last file. */
-bool bundle_each(struct slice bundle, size_t i, struct slice *path, struct slice *contents);
 
 #endif

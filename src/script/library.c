@@ -8,7 +8,6 @@
 #include <lauxlib.h>
 #include <lualib.h>
 
-#include <errno.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,8 +15,6 @@
 #include <unistd.h>
 
 #define APP_FILES_MAX 16
-
-static const char *const endings[] = {".lua", "/init.lua"}; /* A module's file has one of these endings. */
 
 /* Made by the Makefile. For each file: its path and a zero; the size of its text in four bytes, in native order; its
  * text. An empty path ends the list. Null in modules in C, which are not linked with it. */
@@ -38,81 +35,35 @@ static bool program_folder(char *folder)
     return true;
 }
 
-/* Adds the folders beside the program, installed or built: no wrapper script sets these paths. */
-static void add_paths(lua_State *L)
-{
-    char program[PATH_MAX];
-    if (!program_folder(program)) return;
-    lua_getglobal(L, "package");
-    lua_getfield(L, -1, "path");
-    lua_pushfstring(L,
-                    "%s/../share/lua/5.4/?.lua;%s/../share/lua/5.4/?/init.lua;%s/../lua/?.lua;"
-                    "%s/../lua/?/init.lua;%s",
-                    program, program, program, program, lua_tostring(L, -1));
-    lua_setfield(L, -3, "path");
-    lua_pop(L, 1);
-    lua_getfield(L, -1, "cpath");
-    if (_DYNAMIC != NULL)
-        lua_pushfstring(L, "%s/../lib/lua/5.4/?.so;%s/lua/?.so;%s", program, program, lua_tostring(L, -1));
-    else
-        lua_pushliteral(L, "");
-    lua_setfield(L, -3, "cpath");
-    lua_pop(L, 2);
-}
-
-/* require "moonclave.sim" is moonclave/sim.lua or moonclave/sim/init.lua. */
-static int search_files(lua_State *L)
-{
-    const char *name = luaL_checkstring(L, 1);
-    if (strcmp(name, "moonclave") != 0 && strncmp(name, "moonclave.", 10) != 0) {
-        lua_pushstring(L, _DYNAMIC != NULL ? NULL : "this program is static: for modules in C use the ordinary one");
-        return 1;
-    }
-    name = luaL_gsub(L, name, ".", "/");
-    for (size_t i = 0; i < sizeof endings / sizeof *endings; i++) {
-        const char *path = lua_pushfstring(L, "%s%s", name, endings[i]);
-        if (!library_push(L, path)) continue;
-        lua_pushstring(L, path);
-        return 2;
-    }
-    lua_pushfstring(L, "no file '%s.lua' in the program", name);
-    return 1;
-}
-
 void library_open(lua_State *L)
 {
-    add_paths(L);
-    if (library_files == NULL) return;
-    library_search_with(L, search_files);
-    lua_pop(L, 1);
-}
-
-void library_search_with(lua_State *L, lua_CFunction searcher)
-{
-    lua_getglobal(L, "package");
-    lua_getfield(L, -1, "searchers");
-    lua_remove(L, -2);
-    for (lua_Integer i = (lua_Integer)lua_rawlen(L, -1); i >= 2; i--) {
-        lua_rawgeti(L, -1, i);
-        lua_rawseti(L, -2, i + 1);
-    }
-    lua_pushcfunction(L, searcher);
-    lua_rawseti(L, -2, 2);
+    char folder[PATH_MAX];
+    library_push(L, "moonclave/searchers.lua");
+    lua_pushstring(L, program_folder(folder) ? folder : NULL);
+    lua_pushboolean(L, _DYNAMIC == NULL);
+    if (library_files != NULL) lua_pushcfunction(L, library_chunk);
+    lua_call(L, library_files != NULL ? 3 : 2, 0);
 }
 
 /* ---- the files ---- */
+
+/* Gets the folder in which `require` would find the library. Returns false if there is none. */
+static bool installed_folder(char *folder)
+{
+    lua_State *L = luaL_newstate();
+    luaL_openlibs(L);
+    bool found =
+        !luaL_dostring(L, "return package.searchpath('moonclave.policy', package.path):match '(.*)moonclave/'");
+    if (found) snprintf(folder, PATH_MAX, "%s.", lua_tostring(L, -1));
+    lua_close(L);
+    return found;
+}
 
 /* Gets the folder to read the library's files from. Returns false if they are read from the program. */
 static bool source_folder(char *folder)
 {
     char main_file[PATH_MAX + 32];
-    if (library_files == NULL) {
-        struct buffer found = {0};
-        bool there = library_folder("moonclave.policy", false, &found, NULL) == ERROR_OK;
-        if (there) snprintf(folder, PATH_MAX, "%.*s", (int)found.size, (const char *)found.data);
-        buffer_deinit(&found);
-        return there;
-    }
+    if (library_files == NULL) return installed_folder(folder);
     if (!program_folder(folder) || strlen(folder) + sizeof "/../lua" > PATH_MAX) return false;
     strcat(folder, "/../lua");
     snprintf(main_file, sizeof main_file, "%s/moonclave/init.lua", folder);
@@ -181,20 +132,13 @@ bool library_app(const char *path, struct buffer *out)
 
 bool library_find(lua_State *L, struct slice bundle, const char *name, struct slice *text)
 {
+    static const char *const endings[] = {".lua", "/init.lua"};
     const char *path = luaL_gsub(L, name, ".", "/");
     for (size_t i = 0; i < sizeof endings / sizeof *endings; i++) {
         if (bundle_file(bundle, lua_pushfstring(L, "%s%s", path, endings[i]), text)) return true;
         lua_pop(L, 1);
     }
     return false;
-}
-
-void library_load(lua_State *L, const char *path, struct slice text)
-{
-    const char *chunk = lua_pushfstring(L, "@%s", path);
-    int status = luaL_loadbufferx(L, (const char *)text.data, text.size, chunk, "t");
-    lua_remove(L, -2);
-    if (status != LUA_OK) lua_error(L);
 }
 
 /* Pushes the text of a file of the library. Returns false, and pushes nothing, if the file does not exist. */
@@ -210,9 +154,17 @@ static bool push_text(lua_State *L, const char *file)
 bool library_push(lua_State *L, const char *file)
 {
     if (!push_text(L, file)) return false;
-    library_load(L, file, value_text(L, -1));
-    lua_remove(L, -2);
+    struct slice text = value_text(L, -1);
+    const char *chunk = lua_pushfstring(L, "@%s", file);
+    if (luaL_loadbufferx(L, (const char *)text.data, text.size, chunk, "t") != LUA_OK) lua_error(L);
+    lua_replace(L, -3);
+    lua_pop(L, 1);
     return true;
+}
+
+int library_chunk(lua_State *L)
+{
+    return library_push(L, luaL_checkstring(L, 1));
 }
 
 const char *library_error_text(lua_State *L, lua_State *from, lua_CFunction to_text)
@@ -259,37 +211,6 @@ const char *library_lua_release(void)
     return release;
 }
 
-/* ---- for other programs ---- */
-
-enum error_code library_folder(const char *module, bool compiled, struct buffer *out, struct error *error)
-{
-    char folder[PATH_MAX];
-    lua_State *L = luaL_newstate();
-    if (!L) return error_set(error, ERROR_INTERNAL, "no memory for a Lua state");
-    luaL_openlibs(L);
-    add_paths(L);
-    lua_getglobal(L, "package");
-    lua_getfield(L, -1, "searchpath");
-    lua_pushstring(L, module);
-    lua_getfield(L, -3, compiled ? "cpath" : "path");
-    lua_call(L, 2, 1);
-    const char *found = lua_tostring(L, -1);
-    enum error_code code = ERROR_OK;
-    if (found == NULL) {
-        code = error_set(error, ERROR_NOT_FOUND,
-                         "%s is not found: other Lua programs need the library as files, where "
-                         "`make install` and luarocks put them, or in %s",
-                         module, compiled ? "LUA_CPATH" : "LUA_PATH");
-    } else if (realpath(found, folder) == NULL) {
-        code = error_set(error, ERROR_IO, "%s: %s", found, strerror(errno));
-    } else {
-        for (int ups = 0; ups < 2; ups++) *strrchr(folder, '/') = '\0';
-        buffer_append_text(out, folder);
-    }
-    lua_close(L);
-    return code;
-}
-
 /* ---- commands in Lua ---- */
 
 static int run(lua_State *L)
@@ -312,8 +233,7 @@ static int run(lua_State *L)
     lua_pushstring(L, command->module);
     lua_call(L, 1, 1);
     lua_getfield(L, -1, "main");
-    struct mp_reader reader = mp_reader_of(command->options);
-    if (!value_push(L, &reader)) return luaL_error(L, "the options are not a value");
+    if (!value_push_bytes(L, command->options)) return luaL_error(L, "the options are not a value");
     lua_call(L, 1, 2);
     return 2;
 }

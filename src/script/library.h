@@ -18,18 +18,15 @@ struct lua_State;
 
 /* Lets `require` find the library, and after it modules that are installed beside the program, those in C included. */
 void library_open(struct lua_State *L);
-/* Puts a searcher after the one for preloaded modules and before those for files; pushes package.searchers. */
-void library_search_with(struct lua_State *L, int (*searcher)(struct lua_State *L));
 
 /* Opens Lua's base, string, table, math and utf8. With `global` it also sets their global names. */
 void library_open_pure(struct lua_State *L, bool global);
 
 /* Finds the module `name` of an app: "a.b" is a/b.lua or a/b/init.lua. Pushes its path. false: it does not exist. */
 bool library_find(struct lua_State *L, struct slice bundle, const char *name, struct slice *text);
-/* Pushes a file as a function. Raises when it does not compile. */
-void library_load(struct lua_State *L, const char *path, struct slice text);
 /* Pushes a file of this library, such as "moonclave/policy.lua", as a function. false: the file does not exist. */
 bool library_push(struct lua_State *L, const char *file);
+int library_chunk(struct lua_State *L); /* library_push as a Lua function: (file) -> function, or nothing */
 /* Takes the error from the top of `from` and pushes it on L as text, made by `to_text`. */
 const char *library_error_text(struct lua_State *L, struct lua_State *from, int (*to_text)(struct lua_State *L));
 int library_traceback(struct lua_State *L); /* A message handler, which adds a traceback to the error's text. */
@@ -45,10 +42,6 @@ bool library_app(const char *path, struct buffer *out);
 
 /* Returns the release of the Lua that is loaded, such as "5.4.4". Nodes report it to each other. */
 const char *library_lua_release(void);
-
-/* Appends the absolute path of the folder that contains moonclave/ with the module "moonclave.NAME", for other Lua
- * programs. `compiled` asks for a module in C. The text of NOT_FOUND says where to put the module. */
-enum error_code library_folder(const char *module, bool compiled, struct buffer *out, struct error *error);
 
 /* A C module that is linked into the program: require finds it without a file. */
 struct library_module {

@@ -67,17 +67,13 @@ static void run_library(lua_State *L, const char *file, int arguments, int resul
     lua_call(L, arguments, results);
 }
 
-/* A policy has the sandbox's globals, except rawset. It is never frozen. */
+/* A policy has the sandbox's globals, which run.lua adjusts. It is never frozen. */
 static int open_vm(lua_State *L)
 {
     static const luaL_Reg own[] = {{"log", base_log}, {"require", base_require}, {NULL, NULL}};
     struct policy_vm *vm = policy_vm_of(L);
     sandbox_push_globals(L);
     luaL_setfuncs(L, own, 0);
-    lua_pushnil(L);
-    lua_setfield(L, -2, "rawset");
-    lua_pushvalue(L, -1);
-    lua_setfield(L, -2, "_G");
     lua_rawseti(L, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS);
     lua_pushcfunction(L, definition_of);
     run_library(L, "moonclave/policy/run.lua", 1, 2);
@@ -112,9 +108,9 @@ static int load_policy(lua_State *L)
 static int decide(lua_State *L)
 {
     struct policy_vm *vm = policy_vm_of(L);
-    struct mp_reader reader = mp_reader_of(*(const struct slice *)lua_touserdata(L, 1));
+    const struct slice *view = lua_touserdata(L, 1);
     lua_rawgeti(L, LUA_REGISTRYINDEX, vm->decide);
-    if (!value_push(L, &reader)) return luaL_error(L, "the view is not a value");
+    if (!value_push_bytes(L, *view)) return luaL_error(L, "the view is not a value");
     lua_call(L, 1, 1);
     buffer_clear(&vm->actions);
     value_encode(L, -1, &vm->actions);

@@ -47,6 +47,13 @@ void tree_write_key(struct state_key key, struct buffer *out)
     state_encode_value(key.is_string ? state_string(key.string) : state_integer(key.integer), out);
 }
 
+struct state_key tree_read_key(struct mp_reader *path)
+{
+    struct mp_item item;
+    mp_read(path, &item);
+    return item.type == MP_STRING ? state_key_string(item.string) : state_key_integer(item.integer);
+}
+
 bool tree_push_plain(lua_State *L, struct state_value value)
 {
     switch (value.type) {

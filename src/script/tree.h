@@ -5,6 +5,7 @@
 #ifndef MOONCLAVE_SCRIPT_TREE_H
 #define MOONCLAVE_SCRIPT_TREE_H
 
+#include "base/msgpack/mp.h"
 #include "state/state.h"
 
 #include <lua.h>
@@ -17,6 +18,7 @@ struct state_value tree_value(lua_State *L, int at);
 int tree_compare_keys(const void *a, const void *b); /* Compares two struct state_key, for qsort. */
 void tree_push_key(lua_State *L, struct state_key key);
 void tree_write_key(struct state_key key, struct buffer *out); /* Appends the key as msgpack. */
+struct state_key tree_read_key(struct mp_reader *path);        /* Reads a key that tree_write_key has written. */
 bool tree_push_plain(lua_State *L, struct state_value value);  /* For a table it pushes nothing and returns false. */
 /* Gets the first key of the range after `last`, which may be null, and its value. Returns false if there is none. */
 bool tree_next(const struct state_table *table, struct state_range range, const struct state_key *last,

@@ -240,9 +240,11 @@ static int array(lua_State *L)
     return value_tag_argument(L, VALUE_ARRAY);
 }
 
-void value_push_array_function(lua_State *L)
+void value_add_constructors(lua_State *L)
 {
-    lua_pushcfunction(L, array);
+    luaL_setfuncs(L, (const luaL_Reg[]){{"object", object}, {"array", array}, {NULL, NULL}}, 0);
+    value_push_null(L);
+    lua_setfield(L, -2, "null");
 }
 
 void value_push_object_function(lua_State *L)
@@ -329,6 +331,14 @@ static bool push(lua_State *L, struct mp_reader *reader, int nulls_from)
 bool value_push(lua_State *L, struct mp_reader *reader)
 {
     return push(L, reader, VALUE_DEPTH_MAX);
+}
+
+bool value_push_bytes(lua_State *L, struct slice bytes)
+{
+    struct mp_reader reader = mp_reader_of(bytes);
+    bool valid = bytes.size > 0 && value_push(L, &reader);
+    if (!valid) lua_pushnil(L);
+    return valid;
 }
 
 bool value_push_data(lua_State *L, struct mp_reader *reader)

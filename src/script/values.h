@@ -38,6 +38,8 @@ lua_Integer value_count_keys(lua_State *L, int index);
 bool value_push(lua_State *L, struct mp_reader *reader);           /* omits nulls: for reports of nodes */
 bool value_push_data(lua_State *L, struct mp_reader *reader);      /* keeps them as `null`: for the data of apps */
 bool value_push_arguments(lua_State *L, struct mp_reader *reader); /* omits them in the outermost map only */
+/* Works like value_push on the first value of the bytes, but pushes nil if it fails or the bytes are empty. */
+bool value_push_bytes(lua_State *L, struct slice bytes);
 
 /* Appends the value at `index` in canonical form. Raises if it contains anything but plain data, and says what and
  * where: ".items[3]: a function is not plain data". Then `out` has a part of it, which the caller removes. */
@@ -71,7 +73,7 @@ void value_set_tag(lua_State *L, int index, enum value_tag tag); /* Replaces the
 /* The body of a Lua function that tags its argument, or a new table for nil, and returns it. Raises. */
 int value_tag_argument(lua_State *L, enum value_tag tag);
 void value_push_object_function(lua_State *L); /* Pushes moonclave.object, which is such a function. */
-void value_push_array_function(lua_State *L);  /* Pushes moonclave.array. */
+void value_add_constructors(lua_State *L);     /* Sets `object`, `array` and `null` in the table on top. */
 
 /* Is it an app's own error: a table whose `code` is a string, or whose `status` is a number? */
 bool value_is_refusal(lua_State *L, int index);

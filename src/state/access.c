@@ -44,18 +44,6 @@ unsigned state_depth(const struct state_table *table)
     return table->depth;
 }
 
-bool state_value_equal(struct state_value one, struct state_value other)
-{
-    if (one.type != other.type) return false;
-    struct buffer a = {0}, b = {0};
-    state_encode_value(one, &a);
-    state_encode_value(other, &b);
-    bool equal = slice_equal(buffer_slice(&a), buffer_slice(&b));
-    buffer_deinit(&a);
-    buffer_deinit(&b);
-    return equal;
-}
-
 bool state_has_json_duplicate(const struct state_table *table, struct state_key key)
 {
     char text[24];

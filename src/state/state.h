@@ -140,8 +140,6 @@ unsigned state_height(const struct state_table *table); /* levels of tables, its
 /* Returns the table that holds `table`, and the key there. Null: `table` is a root, or this transaction took it out.
  * Not for tables that are being built. */
 const struct state_table *state_parent(const struct state_table *table, struct state_key *key);
-/* Compares all content, by its canonical encoding. 0.0 and -0.0 differ. */
-bool state_value_equal(struct state_value one, struct state_value other);
 /* Is there another key with the same text in JSON: 1 and "1"? O(1), and free while all keys are of one type. */
 bool state_has_json_duplicate(const struct state_table *table, struct state_key key);
 

@@ -1,4 +1,4 @@
--- cluster.live for api.lua. src/script/api/cluster.c passes what it needs.
+-- cluster.live for api.lua. cluster.lua passes what it needs.
 -- luacheck: read globals null
 local cluster, iterator, poll, ERROR, REJECTION = ...
 

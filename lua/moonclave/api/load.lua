@@ -1,6 +1,7 @@
--- Checks the table that api.lua returns, and gives its routes to the node (src/script/api/vm.c), which loads this
--- before api.lua. distance(a, b) is the number of characters that differ; add(pattern, handler) adds a route.
-local distance, add, add_tasks = ...
+-- Runs api.lua, checks the table that it returns, and gives its routes to the node (src/script/api/vm.c).
+-- distance(a, b) is the number of characters that differ; add("routes", pattern, handler) adds a route; search_app is
+-- the searcher for the app's modules.
+local distance, add, add_tasks, search_app = ...
 local globals = require "moonclave.api.globals"
 local log = require("moonclave.cluster").log
 local SEGMENTS_MAX = 16
@@ -55,6 +56,14 @@ local function objection(pattern)
   end
 end
 
+-- The node tries the routes in the order of these texts. The first segment that differs decides: a literal comes before
+-- a parameter, and a parameter before the rest of the path.
+local function precedence(pattern)
+  local method, path = pattern:match "^(%u+) +(.*)$"
+  local function rank(kind, text) return kind == ":" and "2" or kind == "*" and "3" or "1" .. text .. "\0" end
+  return path:gsub("/([:*]?)([^/]*)", rank) .. "\0" .. method
+end
+
 -- Tables have no order: the patterns are sorted, and of several mistakes the first by its text is reported.
 local function add_routes(routes)
   local patterns, mistakes, same = {}, {}, {}
@@ -75,10 +84,11 @@ local function add_routes(routes)
     if wrong then report('the route "%s" is malformed: %s', pattern, wrong) end
     if same[shape] then report('the routes "%s" and "%s" match the same requests', same[shape], pattern) end
     same[shape] = pattern
-    if not mistakes[1] then add(pattern, routes[pattern]) end
   end
   table.sort(mistakes)
   if mistakes[1] then fail("api.lua: %s", mistakes[1]) end
+  table.sort(patterns, function(a, b) return precedence(a) < precedence(b) end)
+  for _, pattern in ipairs(patterns) do add("routes", pattern, routes[pattern]) end
 end
 
 -- Returns where each handler is defined, for openapi.lua: the file, the first and last line, and the name of its
@@ -138,12 +148,11 @@ local function check_unchanged(before, after)
   if not same then fail "api.lua: start() changes api.access, api.generic or api.public: set them outside start()" end
 end
 
--- Runs api.lua. `names` has the app's commands and queries, or is nil if they are not known. Returns the api's
--- functions start, stop and on_event, and who may do what.
-return function(chunk, names)
-  local search_app = package.searchers[2]
-  package.searchers[2] = function(name) return globals.watch(search_app(name)) end
-  local api = globals.watch(chunk)()
+-- Runs api.lua and its start(config). `names` has the app's commands and queries, or is nil if they are not known.
+-- Returns who may do what, and the api's functions stop and on_event.
+return function(config, names)
+  table.insert(package.searchers, 2, function(name) return globals.watch(search_app(name)) end)
+  local api = globals.watch((search_app "api"))()
   if type(api) ~= "table" then fail("api.lua must return a table, not a %s", type(api)) end
   for name, value in pairs(api) do
     if type(name) == "string" then check_field(name, value) end
@@ -163,10 +172,9 @@ return function(chunk, names)
   end
   local access = access_of(api, names)
   access.routes = definitions_of(api.routes or {})
-  local function start(config)
-    if api.start then api.start(config) end
-    check_unchanged(access, access_of(api))
-    globals.restrict(api.globals or {})
-  end
-  return start, api.stop, api.on_event, access
+  local stop, on_event = api.stop, api.on_event
+  if api.start then api.start(config) end
+  check_unchanged(access, access_of(api))
+  globals.restrict(api.globals or {})
+  return access, stop, on_event
 end

@@ -1,5 +1,5 @@
 -- api.tasks: what a task gets, and what happens when it raises. The node says when tasks run (src/worker/tasks.c).
--- add(title, run) has run(term) called in a coroutine of its own. report(rows) sets `tasks` in the node's status.
+-- add("tasks", title, run) has run(term) called in its own coroutine. report(rows) sets `tasks` in the node's status.
 -- luacheck: read globals sleep
 local add, report = ...
 local cluster = require "moonclave.cluster"
@@ -70,6 +70,6 @@ return function(tasks)
   end
   table.sort(names)
   for position, name in ipairs(names) do
-    add("task " .. name, function(term) return supervise(position, name, tasks[name], term) end)
+    add("tasks", "task " .. name, function(term) return supervise(position, name, tasks[name], term) end)
   end
 end

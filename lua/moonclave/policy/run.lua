@@ -1,6 +1,8 @@
 -- Runs an app's policy: checks what policy.lua returns, and turns a view into a list of actions. The policy VM
 -- (src/script/policy.c) loads this before any file of the app. defined_at(f) says where a function is defined.
+-- luacheck: globals rawset _G
 local defined_at = ...
+rawset, _G = nil, _ENV
 local error, ipairs, pairs, tostring, type = error, ipairs, pairs, tostring, type
 local FUNCTIONS = { admit = true, promote = true, demote = true, evict = true, prefer_leader = true }
 local NAMES = "admit, promote, demote, evict and prefer_leader"

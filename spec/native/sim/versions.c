@@ -10,6 +10,7 @@
 #include "native/sim/extension.h"
 
 #include "base/memory.h"
+#include "base/msgpack/mp.h"
 #include "script/bundle.h"
 
 #include <assert.h>
@@ -94,12 +95,15 @@ static void make_own(struct sim *sim, size_t row)
 
 static void make_of_app(struct sim *sim, size_t row)
 {
-    struct slice bundle = sim->options.bundle, path, contents;
+    struct slice listed = {0}, path, contents;
     struct bundle_source files[FILES_MAX];
     char *paths[FILES_MAX];
     size_t count = 0;
     struct buffer text = {0};
-    for (; count < FILES_MAX && bundle_each(bundle, count, &path, &contents); count++) {
+    (void)mp_map_get(sim->options.bundle, "files", &listed);
+    struct mp_reader reader = mp_reader_of(listed);
+    (void)mp_read_map(&reader, &(uint32_t){0});
+    for (; count < FILES_MAX && mp_read_string(&reader, &path) && mp_read_string(&reader, &contents); count++) {
         paths[count] = memory_alloc(path.size + 1);
         memcpy(paths[count], path.data, path.size);
         paths[count][path.size] = '\0';

@@ -23,14 +23,6 @@ void *new_object(lua_State *L, const char *type, size_t size, int user_values)
     return object;
 }
 
-void set_value_constructors(lua_State *L)
-{
-    value_push_object_function(L);
-    lua_setfield(L, -2, "object");
-    value_push_null(L);
-    lua_setfield(L, -2, "null");
-}
-
 struct slice check_slice(lua_State *L, int argument)
 {
     luaL_checkstring(L, argument);
@@ -145,10 +137,8 @@ struct slice field_slice(lua_State *L, int table, const char *name)
 
 const char *field_text(lua_State *L, int table, const char *name)
 {
-    lua_getfield(L, table, name);
-    const char *value = lua_isnil(L, -1) ? "" : luaL_checkstring(L, -1);
-    lua_pop(L, 1);
-    return value;
+    struct slice value = field_slice(L, table, name);
+    return value.data != NULL ? (const char *)value.data : "";
 }
 
 void field_copy_text(lua_State *L, int table, const char *name, char *out, size_t capacity)

@@ -18,8 +18,6 @@
 void define_type(lua_State *L, const char *name, const luaL_Reg *methods);
 /* Pushes and returns a userdata of such a type, filled with zeros. */
 void *new_object(lua_State *L, const char *type, size_t size, int user_values);
-/* Sets `object` and `null` (script/values.h) in the module on top of the stack. */
-void set_value_constructors(lua_State *L);
 
 /* Returns the bytes of a string argument. They are valid while the string is on the stack. */
 struct slice check_slice(lua_State *L, int argument);

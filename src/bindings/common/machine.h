@@ -36,8 +36,4 @@ int push_reply(lua_State *L, enum error_code code, struct buffer *reply);
 int push_upgrade(lua_State *L, enum error_code code, const struct error *error,
                  const struct machine_versions *versions);
 
-/* Pushes how two states differ (changes.c): { added, removed, changed = numbers of items, first = list of { change,
- * path = keys, before, after }, more }. A new or removed table is one element. Neither may be in a transaction. */
-int push_changes(lua_State *L, const struct state *before, const struct state *after);
-
 #endif

@@ -13,29 +13,26 @@ static const char *const consistencies[] = {"linearizable", "lease", "stale", NU
 
 /* ---- callbacks ---- */
 
-/* Runs `call` with the simulation's options at index 1 and `arguments` at 2. Returns false if this
- * callback or an earlier one has failed. */
-static bool call_protected(struct simulation *self, lua_CFunction call, void *arguments)
+/* Pushes the option of this name, and returns the Lua state for its arguments. Returns null if no call may be made. */
+static lua_State *begin_call(const struct simulation *self, const char *name)
 {
     lua_State *L = self->L;
-    if (!L || self->failed) return false;
-    lua_checkstack(L, 8);
-    lua_pushcfunction(L, call);
+    if (!L || self->failed || !lua_checkstack(L, LUA_MINSTACK)) return NULL;
     lua_getiuservalue(L, 1, USER_OPTIONS);
-    lua_pushlightuserdata(L, arguments);
-    if (lua_pcall(L, 2, 0, 0) == LUA_OK) return true;
-    lua_setiuservalue(L, 1, USER_FAILURE);
-    self->failed = true;
-    return false;
+    lua_getfield(L, -1, name);
+    lua_remove(L, -2);
+    if (!lua_isnil(L, -1)) return L;
+    lua_pop(L, 1);
+    return NULL;
 }
 
-struct next_call {
-    unsigned client;
-    uint64_t random;
-    struct sim_ask *ask;
-    struct buffer *body;
-    bool asks;
-};
+/* Calls a function in protected mode. Returns false, and keeps the error for the running method, if it raises. */
+static bool end_call(struct simulation *self, int arguments, int results)
+{
+    self->failed = lua_pcall(self->L, arguments, results, 0) != LUA_OK;
+    if (self->failed) lua_setiuservalue(self->L, 1, USER_FAILURE);
+    return !self->failed;
+}
 
 void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask)
 {
@@ -56,29 +53,34 @@ void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_
     ask->body = buffer_slice(body);
 }
 
-static int call_next(lua_State *L)
+/* Gets the simulation, a struct sim_ask to fill, and the results of `next`. Raises if these are wrong. */
+static int read_next(lua_State *L)
 {
-    struct next_call *next = lua_touserdata(L, 2);
-    lua_getfield(L, 1, "next");
-    lua_pushinteger(L, next->client);
-    lua_pushinteger(L, (lua_Integer)next->random);
-    lua_call(L, 2, 5);
-    if (!lua_toboolean(L, 3)) return 0;
-    simulation_check_ask(L, 3, next->body, next->ask);
-    next->asks = true;
+    simulation_check_ask(L, 3, &((struct simulation *)lua_touserdata(L, 1))->ask, lua_touserdata(L, 2));
     return 0;
 }
 
 static bool on_next(void *context, unsigned client, uint64_t random, struct sim_ask *ask)
 {
-    struct simulation *self = context;
-    struct next_call next = {.client = client, .random = random, .ask = ask, .body = &self->ask};
-    return call_protected(self, call_next, &next) && next.asks;
+    lua_State *L = begin_call(context, "next");
+    if (!L) return false;
+    int top = lua_gettop(L) - 1;
+    lua_pushcfunction(L, read_next);
+    lua_pushlightuserdata(L, context);
+    lua_pushlightuserdata(L, ask);
+    lua_rotate(L, top + 1, -1);
+    push_u64(L, client);
+    push_u64(L, random);
+    bool asks = end_call(context, 2, 5) && lua_toboolean(L, -5) && end_call(context, 7, 0);
+    lua_settop(L, top);
+    return asks;
 }
 
-static void push_operation(lua_State *L, const struct sim_operation *operation)
+static void on_ended(void *context, const struct sim_operation *operation)
 {
     static const char *const outcomes[] = {"unknown", "ok", "failed", "unknown"}; /* by enum sim_outcome */
+    lua_State *L = begin_call(context, "ended");
+    if (!L) return;
     lua_createtable(L, 0, 14);
     set_u64(L, "number", operation->number);
     set_u64(L, "client", operation->client + 1u);
@@ -100,102 +102,60 @@ static void push_operation(lua_State *L, const struct sim_operation *operation)
     if (query && operation->outcome == OUTCOME_ANSWERED) set_u64(L, "time", operation->time_ms);
     if (operation->index > 0 || (query && operation->consistency != CONSISTENCY_STALE))
         set_u64(L, "index", operation->index);
-}
-
-static int call_ended(lua_State *L)
-{
-    lua_getfield(L, 1, "ended");
-    if (lua_isnil(L, -1)) return 0;
-    push_operation(L, lua_touserdata(L, 2));
-    lua_call(L, 1, 0);
-    return 0;
-}
-
-static void on_ended(void *context, const struct sim_operation *operation)
-{
-    call_protected(context, call_ended, (void *)(uintptr_t)operation);
-}
-
-/* A call of a function of the options that returns nothing: its name and its arguments. */
-struct notification {
-    const char *name;
-    size_t count;
-    struct argument {
-        const char *text; /* null: the number */
-        uint64_t number;
-    } arguments[4];
-};
-
-static int call_notification(lua_State *L)
-{
-    const struct notification *notification = lua_touserdata(L, 2);
-    lua_getfield(L, 1, notification->name);
-    for (size_t i = 0; i < notification->count; i++) {
-        if (notification->arguments[i].text)
-            lua_pushstring(L, notification->arguments[i].text);
-        else
-            lua_pushinteger(L, (lua_Integer)notification->arguments[i].number);
-    }
-    lua_call(L, (int)notification->count, 0);
-    return 0;
+    end_call(context, 1, 0);
 }
 
 static void on_applied(void *context, uint64_t number, uint64_t index, uint64_t time_ms)
 {
-    struct notification notification = {"applied", 3, {{NULL, number}, {NULL, index}, {NULL, time_ms}}};
-    call_protected(context, call_notification, &notification);
+    lua_State *L = begin_call(context, "applied");
+    if (!L) return;
+    push_u64(L, number);
+    push_u64(L, index);
+    push_u64(L, time_ms);
+    end_call(context, 3, 0);
 }
-
-struct state_call {
-    uint64_t index;
-    struct slice state;
-    char *why;
-    size_t why_size;
-    bool holds;
-};
 
 /* state(index, state) -> true, or false and why */
-static int call_state(lua_State *L)
-{
-    struct state_call *call = lua_touserdata(L, 2);
-    lua_getfield(L, 1, "state");
-    lua_pushinteger(L, (lua_Integer)call->index);
-    push_data(L, call->state);
-    lua_call(L, 2, 2);
-    call->holds = lua_toboolean(L, -2);
-    if (!call->holds) snprintf(call->why, call->why_size, "%s", luaL_tolstring(L, -1, NULL));
-    return 0;
-}
-
 static bool on_state(void *context, uint64_t index, struct slice state, char *why, size_t why_size)
 {
-    struct state_call call = {.index = index, .state = state, .why = why, .why_size = why_size, .holds = true};
-    return !call_protected(context, call_state, &call) || call.holds;
+    lua_State *L = begin_call(context, "state");
+    if (!L) return true;
+    push_u64(L, index);
+    push_data(L, state);
+    if (!end_call(context, 2, 2)) return true;
+    bool holds = lua_toboolean(L, -2);
+    if (!holds) snprintf(why, why_size, "%s", lua_isstring(L, -1) ? lua_tostring(L, -1) : luaL_typename(L, -1));
+    lua_pop(L, 2);
+    return holds;
 }
 
 static void on_struck(void *context, uint64_t number, const char *kind, uint64_t at_us, const char *what)
 {
-    struct notification notification = {"struck", 4, {{NULL, number}, {kind, 0}, {NULL, at_us}, {what, 0}}};
-    call_protected(context, call_notification, &notification);
+    lua_State *L = begin_call(context, "struck");
+    if (!L) return;
+    push_u64(L, number);
+    push_text(L, kind);
+    push_u64(L, at_us);
+    push_text(L, what);
+    end_call(context, 4, 0);
 }
 
 static void on_deployed(void *context, uint64_t at_us, uint64_t index)
 {
-    struct notification notification = {"deployed", 2, {{NULL, at_us}, {NULL, index}}};
-    call_protected(context, call_notification, &notification);
-}
-
-static int call_moment(lua_State *L)
-{
-    lua_getfield(L, 1, "moment");
-    push_moment(L, lua_touserdata(L, 2));
-    lua_call(L, lua_gettop(L) - 3, 0);
-    return 0;
+    lua_State *L = begin_call(context, "deployed");
+    if (!L) return;
+    push_u64(L, at_us);
+    push_u64(L, index);
+    end_call(context, 2, 0);
 }
 
 static void on_moment(void *context, const struct sim_moment *moment)
 {
-    call_protected(context, call_moment, (void *)(uintptr_t)moment);
+    lua_State *L = begin_call(context, "moment");
+    if (!L) return;
+    int function = lua_gettop(L);
+    push_moment(L, moment);
+    end_call(context, lua_gettop(L) - function, 0);
 }
 
 static void on_trace(void *context, const char *line)

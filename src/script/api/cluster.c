@@ -6,17 +6,11 @@
 #include "script/api/internal.h"
 
 #include "base/msgpack/mp.h"
-#include "script/library.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
 #include <math.h>
 #include <string.h>
-
-/* The cluster's errors and the app's own (REJECTED) have different metatables, because an app's "timeout" does not
- * mean that the command's outcome is unknown. */
-#define ERROR_METATABLE     "moonclave.error"
-#define REJECTION_METATABLE "moonclave.rejection"
 
 /* ---- requests ---- */
 
@@ -24,16 +18,15 @@ static const struct verb {
     const char *name;
     enum request_kind kind;
     const char *options;
-    bool relays; /* returns an HTTP response */
+    bool relays;      /* It returns an HTTP response. */
+    bool app_session; /* Its session comes from cluster.session(), and so belongs to the app and not to a client. */
 } verbs[] = {
-    {"propose", REQUEST_COMMAND, "timeout, key, session, sequence, term", false},
-    {"relay", REQUEST_COMMAND, "timeout, key, session, sequence, term", true},
-    {"query", REQUEST_QUERY, "consistency, timeout", false},
-    {"admin", REQUEST_ADMIN, "timeout", false},
+    {"propose", REQUEST_COMMAND, "timeout, key, session, sequence, term", false, false},
+    {"relay", REQUEST_COMMAND, "timeout, key, session, sequence, term", true, false},
+    {"query", REQUEST_QUERY, "consistency, timeout", false, false},
+    {"admin", REQUEST_ADMIN, "timeout", false, false},
+    {"propose", REQUEST_COMMAND, "timeout, session, sequence", false, true},
 };
-
-/* The sessions of cluster.session() use this verb, because they belong to the app and not to a client. */
-static const struct verb propose_in_session = {"propose", REQUEST_COMMAND, "timeout, session, sequence", false};
 
 static void check_waiting(lua_State *L, const char *name)
 {
@@ -110,7 +103,7 @@ static bool read_idempotency(lua_State *L, const struct verb *verb, struct reque
     if (type != LUA_TNIL && type != LUA_TSTRING && !never) luaL_error(L, "key is a string, or false");
     bool in_session = request->session != 0 || request->sequence != 0;
     if (in_session && type == LUA_TSTRING) luaL_error(L, "a command is in a session or under a key, not both");
-    if (in_session && verb != &propose_in_session) request->provenance.owner = retries->owner;
+    if (in_session && !verb->app_session) request->provenance.owner = retries->owner;
     if (!in_session && type == LUA_TNIL && retries->key_size > 0) retries_number(retries, value_text(L, 1), request);
     struct error error;
     if (type != LUA_TSTRING || request_key(request, value_text(L, -1), 0, &error) == ERROR_OK) return true;
@@ -118,10 +111,8 @@ static bool read_idempotency(lua_State *L, const struct verb *verb, struct reque
     return false;
 }
 
-/* cluster.relay is a Lua function, so that a tail call removes the caller's frame. A C function would keep it. */
-#define RELAY "local relay = ... return function(a, b, c) a, b = relay(a, b, c) return a, b end"
-
-/* After `return cluster.relay(...)` three frames are left: this function, RELAY, and the caller of the handler. */
+/* After `return cluster.relay(...)` three frames are left: this function, its wrapper in api/cluster.lua, and the
+ * caller of the handler. */
 static bool ends_handler(lua_State *L)
 {
     lua_Debug frame;
@@ -278,15 +269,13 @@ static int http_status(lua_State *L)
 
 /* ---- reports and the log ---- */
 
-/* status(), members() and config() return what GET /v1/NAME answers. The upvalue is the name. */
+/* report(name) -> what GET /v1/NAME answers */
 static int get_report(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
     buffer_clear(&api->scratch);
-    api->ports.get_report(api->ports.context, lua_tostring(L, lua_upvalueindex(1)), &api->scratch);
-    struct mp_reader reader = mp_reader_of(buffer_slice(&api->scratch));
-    if (!value_push(L, &reader)) return luaL_error(L, "the node gave no answer");
-    return 1;
+    api->ports.get_report(api->ports.context, lua_tostring(L, 1), &api->scratch);
+    return value_push_bytes(L, buffer_slice(&api->scratch)) ? 1 : luaL_error(L, "the node gave no answer");
 }
 
 /* log(level, ...): writes one line to the node's log, with spaces between the values */
@@ -325,19 +314,6 @@ static int means_retry(lua_State *L)
     return 1;
 }
 
-/* Adds cluster.session to the module on top. */
-static void session_open(lua_State *L)
-{
-    library_push(L, "moonclave/api/session.lua");
-    lua_pushlightuserdata(L, (void *)(uintptr_t)&propose_in_session);
-    lua_pushcclosure(L, call_cluster, 1);
-    lua_pushcfunction(L, manage);
-    lua_pushcfunction(L, means_retry);
-    luaL_getmetatable(L, ERROR_METATABLE);
-    lua_call(L, 4, 1);
-    lua_setfield(L, -2, "session");
-}
-
 /* ---- what cluster.live needs of the host (lua/moonclave/api/live.lua) ---- */
 
 /* poll(name, arguments, tag, wait_ms) -> the host's reply; or nil, err */
@@ -349,48 +325,18 @@ static int poll_live(lua_State *L)
     return submit(L, &request, "live", false);
 }
 
-/* Adds cluster.live to the module on top. */
-static void live_open(lua_State *L)
-{
-    library_push(L, "moonclave/api/live.lua");
-    lua_pushvalue(L, -2);
-    library_push(L, "moonclave/client/live.lua");
-    lua_call(L, 0, 1);
-    lua_pushcfunction(L, poll_live);
-    luaL_getmetatable(L, ERROR_METATABLE);
-    luaL_getmetatable(L, REJECTION_METATABLE);
-    lua_call(L, 5, 0);
-}
-
 /* ---- the module ---- */
 
-int cluster_open(lua_State *L)
+void cluster_add_functions(lua_State *L)
 {
-    static const luaL_Reg functions[] = {{"http_status", http_status}, {"log", write_log}, {NULL, NULL}};
-    static const char *const reports[] = {"status", "members", "config"};
-    static const char *const errors[] = {ERROR_METATABLE, REJECTION_METATABLE};
-    for (size_t i = 0; i < sizeof errors / sizeof *errors; i++) {
-        luaL_newmetatable(L, errors[i]);
-        lua_pushcfunction(L, cluster_error_text);
-        lua_setfield(L, -2, "__tostring");
-    }
-    luaL_newmetatable(L, RESULT_METATABLE);
-    luaL_newlib(L, functions);
-    for (size_t i = 0; i < sizeof verbs / sizeof *verbs; i++) {
-        lua_pushlightuserdata(L, (void *)(uintptr_t)&verbs[i]);
+    static const luaL_Reg functions[] = {
+        {"http_status", http_status}, {"error_text", cluster_error_text}, {"log", write_log},  {"report", get_report},
+        {"manage", manage},           {"means_retry", means_retry},       {"poll", poll_live}, {NULL, NULL},
+    };
+    luaL_setfuncs(L, functions, 0);
+    for (const struct verb *verb = verbs; verb < verbs + sizeof verbs / sizeof *verbs; verb++) {
+        lua_pushlightuserdata(L, (void *)(uintptr_t)verb);
         lua_pushcclosure(L, call_cluster, 1);
-        lua_setfield(L, -2, verbs[i].name);
+        lua_setfield(L, -2, verb->app_session ? "propose_in_session" : verb->name);
     }
-    for (size_t i = 0; i < sizeof reports / sizeof *reports; i++) {
-        lua_pushstring(L, reports[i]);
-        lua_pushcclosure(L, get_report, 1);
-        lua_setfield(L, -2, reports[i]);
-    }
-    luaL_loadbuffer(L, RELAY, sizeof RELAY - 1, "=cluster.relay");
-    lua_getfield(L, -2, "relay");
-    lua_call(L, 1, 1);
-    lua_setfield(L, -2, "relay");
-    session_open(L);
-    live_open(L);
-    return 1;
 }

@@ -10,16 +10,21 @@
 #include "script/sandbox/budget.h"
 #include "script/api/api.h"
 
-#include <lua.h>
+#include <lauxlib.h>
 
 #include <stdint.h>
 
 #define API_LOAD_BUDGET_MS 2000 /* for loading an app with its start(), and for its stop() */
 #define API_HEADERS_MAX    64   /* in a response */
 #define IDLE_THREADS_MAX   64
-#define PARKED             "moonclave.parked"        /* in the registry: maps parked threads to their exchanges */
-#define RESULT_METATABLE   "result of cluster.relay" /* a userdata: one msgpack value */
 #define VM_INTERRUPTED     "interrupted: it computed for more than %d ms without waiting"
+
+/* Keys in the registry. lua/moonclave/api/prelude.lua and cluster.lua set their values. */
+#define PARKED              "moonclave.parked" /* maps parked threads to their exchanges */
+#define REQUEST_METATABLE   "moonclave.request"
+#define RESULT_METATABLE    "result of cluster.relay" /* of a userdata that holds one msgpack value */
+#define ERROR_METATABLE     "moonclave.error"
+#define REJECTION_METATABLE "moonclave.rejection"
 
 /*
  * The routes of an api.lua: "GET /kv/:key", "PUT /files/:owner/:name". A last segment that begins with an asterisk
@@ -155,13 +160,12 @@ bool vm_is_wait(lua_State *L, int index); /* Is it the value that vm_wait yields
 const char *vm_error_text(struct vm *vm, lua_State *from);
 
 /* ---- modules.c ---- */
-/* Changes package.searchers, on top of the stack: modules in C are opened on the main thread, and stay loaded. */
-void modules_open(lua_State *L);
+extern const luaL_Reg modules_functions[];
 
 /* ---- routes.c ---- */
 void routes_deinit(struct routes *routes);
-void routes_add(struct routes *routes, const char *pattern, int handler); /* Copies the pattern, which is valid. */
-void routes_sort(struct routes *routes); /* Puts the routes into the order in which they are tried. */
+/* Adds a route after the others. Copies the pattern, such as "GET /kv/:key", which api/load.lua has checked. */
+void routes_add(struct routes *routes, const char *pattern, int handler);
 
 /* Returns the route for a request, or null. GET routes also serve HEAD, unless a HEAD route matches. params[i] is the
  * part of the path for the route's i-th parameter (or rest), not decoded. *path_known, `literals`: see api_serve. */
@@ -179,13 +183,10 @@ void retries_await(struct retries *retries, const struct request *request);
 void retries_reply(struct retries *retries, const struct reply *reply);
 
 /* ---- tasks.c ---- */
-void tasks_open(lua_State *L);      /* Pushes the function that takes api.tasks. */
-int tasks_sleep(lua_State *L);      /* sleep(ms) */
-int http_client_open(lua_State *L); /* Pushes moonclave.http. */
+extern const luaL_Reg tasks_functions[];
 
 /* ---- request.c ---- */
-int request_json(lua_State *L);  /* request:json() */
-void request_open(lua_State *L); /* Call it once for each Lua state. */
+int request_json(lua_State *L); /* request:json() */
 /* Pushes a function and its two arguments for a thread to run. Fails with BAD_REQUEST for a broken escape. */
 enum error_code request_push(lua_State *L, const struct route *route, const struct http_request *request,
                              const struct slice *params);
@@ -197,12 +198,12 @@ void response_read(lua_State *L, const struct buffer *body, struct http_header h
                    struct http_response *response);
 
 /* ---- cluster.c ---- */
-int cluster_open(lua_State *L); /* Pushes moonclave.cluster. */
+void cluster_add_functions(lua_State *L); /* Adds what api/cluster.lua needs to the table on top. */
 /* Pushes the results of propose or query for this reply, or those of relay if `relays` is true. Returns how many. */
 int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays);
 /* Pushes nil and one of the cluster's errors, and returns 2. A null message stands for the code's help text. */
 int cluster_push_failure(lua_State *L, enum error_code code, const char *message);
 int cluster_error_status(lua_State *L, int index); /* Returns the HTTP status for an error. */
-int cluster_error_text(lua_State *L);              /* Is the __tostring of an error table. */
+int cluster_error_text(lua_State *L);              /* The __tostring of an error table. */
 
 #endif

@@ -13,20 +13,14 @@
 #include <dlfcn.h>
 #include <lauxlib.h>
 
-/* Opens a module. The upvalue is its own function, which gets the arguments. */
-static int open_on_main_thread(lua_State *L)
+/* call_on_main(function, ...) calls the function that opens a module, and returns its result. */
+static int call_on_main(lua_State *L)
 {
     lua_State *main = vm_of(L)->L;
-    int arguments = lua_gettop(L);
-    lua_pushvalue(L, lua_upvalueindex(1));
-    lua_insert(L, 1);
-    if (L == main) {
-        lua_call(L, arguments, 1);
-        return 1;
-    }
-    if (!lua_checkstack(main, arguments + LUA_MINSTACK)) return luaL_error(L, "stack overflow");
-    lua_xmove(L, main, arguments + 1);
-    int status = lua_pcall(main, arguments, 1, 0);
+    int count = lua_gettop(L);
+    if (!lua_checkstack(main, count + LUA_MINSTACK)) return luaL_error(L, "stack overflow");
+    lua_xmove(L, main, count);
+    int status = lua_pcall(main, count - 1, 1, 0);
     lua_xmove(main, L, 1);
     return status == LUA_OK ? 1 : lua_error(L);
 }
@@ -48,41 +42,19 @@ static int call_back(lua_State *L, int arguments, int results, int flags)
     return -status;
 }
 
-static void take_callbacks(lua_State *L, void *module)
+/* keep_module(path) keeps a loaded module in the process. If the module is luv, it also takes over its callbacks. */
+static int keep_module(lua_State *L)
 {
+    void *module = dlopen(luaL_checkstring(L, 1), RTLD_LAZY | RTLD_NOLOAD | RTLD_NODELETE);
     void (*set)(lua_State * L, int (*call)(lua_State * L, int arguments, int results, int flags));
     *(void **)&set = module != NULL ? dlsym(module, "luv_set_callback") : NULL;
-    if (set == NULL) return;
+    if (set == NULL) return 0;
     set(L, call_back);
     vm_of(L)->has_luv = true;
+    return 0;
 }
 
-/* The upvalue is Lua's own searcher, which returns a function and a path, or a text that says why not. */
-static int search(lua_State *L)
-{
-    lua_settop(L, 1);
-    lua_pushvalue(L, lua_upvalueindex(1));
-    lua_insert(L, 1);
-    lua_call(L, 1, 2);
-    if (!lua_isfunction(L, 1)) return 1;
-    if (lua_type(L, 2) == LUA_TSTRING)
-        take_callbacks(L, dlopen(lua_tostring(L, 2), RTLD_LAZY | RTLD_NOLOAD | RTLD_NODELETE));
-    lua_pushvalue(L, 1);
-    lua_pushcclosure(L, open_on_main_thread, 1);
-    lua_replace(L, 1);
-    return 2;
-}
-
-void modules_open(lua_State *L)
-{
-    int searchers = lua_gettop(L);
-    lua_Integer last = (lua_Integer)lua_rawlen(L, searchers);
-    for (lua_Integer i = last - 1; i <= last; i++) { /* The last two searchers find modules in C. */
-        lua_rawgeti(L, searchers, i);
-        lua_pushcclosure(L, search, 1);
-        lua_rawseti(L, searchers, i);
-    }
-}
+const luaL_Reg modules_functions[] = {{"call_on_main", call_on_main}, {"keep_module", keep_module}, {NULL, NULL}};
 
 int api_turn(struct api *api, int *descriptor)
 {

@@ -14,8 +14,6 @@
 #include <lauxlib.h>
 #include <string.h>
 
-#define REQUEST_METATABLE "moonclave.request"
-
 /* ---- what a handler returns ---- */
 
 static void add_header(lua_State *L, int flat, int name, int value)
@@ -166,16 +164,6 @@ int request_json(lua_State *L)
     if (code == ERROR_OK && value_push_arguments(L, &reader) && !lua_isnil(L, -1)) return 1;
     const char *text = lua_pushfstring(L, "the body is not the JSON that was expected: %s", error.text);
     return cluster_push_failure(L, ERROR_BAD_REQUEST, text);
-}
-
-void request_open(lua_State *L)
-{
-    luaL_newmetatable(L, REQUEST_METATABLE);
-    lua_newtable(L);
-    lua_pushcfunction(L, request_json);
-    lua_setfield(L, -2, "json");
-    lua_setfield(L, -2, "__index");
-    lua_pop(L, 1);
 }
 
 static void set_string(lua_State *L, const char *name, struct slice value)

@@ -1,6 +1,6 @@
 /*
- * Matches a request by trying all routes in order, the most literal first. Apps have about a dozen routes, which costs
- * less than creating the handler's first table. internal.h has the rules.
+ * Matches a request by trying all routes in order; api/load.lua has put the most literal first. Apps have about a
+ * dozen routes, which costs less than creating the handler's first table. internal.h has the rules.
  */
 #include "script/api/internal.h"
 
@@ -11,40 +11,6 @@
 #include <lauxlib.h>
 #include <stdlib.h>
 #include <string.h>
-
-/* ---- patterns ---- */
-
-/* Splits a pattern, such as "GET /kv/:key", which api/load.lua has checked. */
-static void parse(struct route *route)
-{
-    const char *at = strchr(route->pattern, ' ');
-    route->method = slice_of(route->pattern, (size_t)(at - route->pattern));
-    at += strspn(at, " ");
-    while (*at == '/') {
-        struct segment *segment = &route->segments[route->segment_count++];
-        const char *start = ++at;
-        at += strcspn(at, "/");
-        segment->kind = *start == ':' ? SEGMENT_PARAMETER : *start == '*' ? SEGMENT_REST : SEGMENT_LITERAL;
-        if (segment->kind != SEGMENT_LITERAL) start++;
-        segment->text = slice_of(start, (size_t)(at - start));
-    }
-}
-
-/* ---- the order ---- */
-
-/* Never returns 0: no two routes match the same requests. */
-static int compare_routes(const void *a, const void *b)
-{
-    const struct route *left = a, *right = b;
-    for (size_t i = 0; i < left->segment_count && i < right->segment_count; i++) {
-        const struct segment *one = &left->segments[i], *other = &right->segments[i];
-        if (one->kind != other->kind) return one->kind < other->kind ? -1 : 1;
-        int order = one->kind == SEGMENT_LITERAL ? slice_compare(one->text, other->text) : 0;
-        if (order) return order;
-    }
-    if (left->segment_count != right->segment_count) return left->segment_count < right->segment_count ? -1 : 1;
-    return slice_compare(left->method, right->method);
-}
 
 /* ---- matching ---- */
 
@@ -105,12 +71,17 @@ void routes_add(struct routes *routes, const char *pattern, int handler)
     routes->list = memory_grow(routes->list, routes->count, &routes->capacity, sizeof *routes->list);
     struct route *route = &routes->list[routes->count++];
     *route = (struct route){.pattern = memory_copy_text(pattern), .handler = handler};
-    parse(route);
-}
-
-void routes_sort(struct routes *routes)
-{
-    if (routes->count > 1) qsort(routes->list, routes->count, sizeof *routes->list, compare_routes);
+    const char *at = strchr(route->pattern, ' ');
+    route->method = slice_of(route->pattern, (size_t)(at - route->pattern));
+    at += strspn(at, " ");
+    while (*at == '/') {
+        struct segment *segment = &route->segments[route->segment_count++];
+        const char *start = ++at;
+        at += strcspn(at, "/");
+        segment->kind = *start == ':' ? SEGMENT_PARAMETER : *start == '*' ? SEGMENT_REST : SEGMENT_LITERAL;
+        if (segment->kind != SEGMENT_LITERAL) start++;
+        segment->text = slice_of(start, (size_t)(at - start));
+    }
 }
 
 const struct route *routes_match(const struct routes *routes, struct slice method, struct slice path, size_t literals,

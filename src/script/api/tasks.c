@@ -1,8 +1,6 @@
 /* What api.tasks, sleep and moonclave.http need of the ports. The rest of them is Lua (lua/moonclave/api). */
 #include "script/api/internal.h"
 
-#include "base/memory.h"
-#include "script/library.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
@@ -16,32 +14,16 @@ static struct slice encode_argument(lua_State *L)
     return buffer_slice(scratch);
 }
 
-/* add(title, run) */
-static int add(lua_State *L)
-{
-    struct routes *tasks = &vm_of(L)->tasks;
-    int run = luaL_ref(L, LUA_REGISTRYINDEX);
-    tasks->list = memory_grow(tasks->list, tasks->count, &tasks->capacity, sizeof *tasks->list);
-    tasks->list[tasks->count++] = (struct route){.pattern = memory_copy_text(lua_tostring(L, 1)), .handler = run};
-    return 0;
-}
-
-static int report(lua_State *L)
+/* report_tasks(rows) sets `tasks` in the node's status. */
+static int report_tasks(lua_State *L)
 {
     const struct api_ports *ports = &vm_of(L)->api->ports;
     ports->tasks(ports->context, encode_argument(L));
     return 0;
 }
 
-void tasks_open(lua_State *L)
-{
-    library_push(L, "moonclave/api/tasks.lua");
-    lua_pushcfunction(L, add);
-    lua_pushcfunction(L, report);
-    lua_call(L, 2, 1);
-}
-
-int tasks_sleep(lua_State *L)
+/* sleep(ms) */
+static int sleep_ms(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
     lua_Number ms = luaL_checknumber(L, 1);
@@ -70,12 +52,5 @@ static int fetch(lua_State *L)
     return 2;
 }
 
-int http_client_open(lua_State *L)
-{
-    library_push(L, "moonclave/api/http.lua");
-    lua_pushcfunction(L, fetch);
-    lua_pushcfunction(L, request_json);
-    lua_pushcfunction(L, cluster_error_text);
-    lua_call(L, 3, 1);
-    return 1;
-}
+const luaL_Reg tasks_functions[] = {
+    {"report_tasks", report_tasks}, {"sleep", sleep_ms}, {"fetch", fetch}, {NULL, NULL}};

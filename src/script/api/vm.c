@@ -22,6 +22,7 @@
 #include <lauxlib.h>
 #include <lualib.h>
 #include <stdlib.h>
+#include <string.h>
 
 #define HOOK_STEPS 10000
 
@@ -145,115 +146,64 @@ const char *vm_error_text(struct vm *vm, lua_State *from)
     return library_error_text(vm->L, from, to_text);
 }
 
-/* ---- loading ---- */
+/* ---- what the Lua files of this VM call (lua/moonclave/api) ---- */
 
+/* distance(a, b) -> the number of characters that differ */
 static int distance(lua_State *L)
 {
     lua_pushinteger(L, (lua_Integer)suggest_distance(luaL_checkstring(L, 1), luaL_checkstring(L, 2)));
     return 1;
 }
 
-static int add_route(lua_State *L)
+/* add("routes" or "tasks", pattern, handler) */
+static int add(lua_State *L)
 {
-    lua_settop(L, 2);
-    routes_add(&vm_of(L)->routes, luaL_checkstring(L, 1), luaL_ref(L, LUA_REGISTRYINDEX));
+    struct routes *list = strcmp(lua_tostring(L, 1), "tasks") == 0 ? &vm_of(L)->tasks : &vm_of(L)->routes;
+    routes_add(list, lua_tostring(L, 2), luaL_ref(L, LUA_REGISTRYINDEX));
     return 0;
 }
 
-static void push_or_nil(lua_State *L, struct slice bytes)
-{
-    struct mp_reader reader = mp_reader_of(bytes);
-    if (bytes.size == 0 || !value_push(L, &reader)) lua_pushnil(L);
-}
-
-/* Runs in protected mode. Its arguments point to the bytes of the config and of the names. */
-static int load_app(lua_State *L)
-{
-    struct vm *vm = vm_of(L);
-    struct slice text = {0};
-    library_push(L, "moonclave/api/load.lua");
-    lua_pushcfunction(L, distance);
-    lua_pushcfunction(L, add_route);
-    tasks_open(L);
-    lua_call(L, 3, 1);
-    bundle_file(buffer_slice(&vm->bundle), "api.lua", &text);
-    library_load(L, "api.lua", text);
-    push_or_nil(L, *(const struct slice *)lua_touserdata(L, 2));
-    lua_call(L, 2, 4);
-    value_encode(L, -1, &vm->access);
-    lua_pop(L, 1);
-    routes_sort(&vm->routes);
-    vm->on_event = luaL_ref(L, LUA_REGISTRYINDEX);
-    vm->stop = luaL_ref(L, LUA_REGISTRYINDEX);
-    push_or_nil(L, *(const struct slice *)lua_touserdata(L, 1));
-    lua_call(L, 1, 0);
-    return 0;
-}
-
-/* ---- libraries ---- */
-
-/* api_interrupt does not know the script's own coroutines, so they always have the hook. */
+/* watch(coroutine) -> coroutine. api_interrupt does not know the script's own coroutines, so they keep the hook. */
 static int watch(lua_State *L)
 {
     lua_sethook(lua_tothread(L, 1), check_budget, LUA_MASKCOUNT, HOOK_STEPS);
     return 1;
 }
 
-/* print writes to the node's log. */
-static int print(lua_State *L)
+/* find(module) -> the path and the text of the app's file, or nothing */
+static int find(lua_State *L)
 {
-    api_log(L, LOG_LEVEL_INFO, value_join(L, NULL));
-    return 0;
-}
-
-/* require finds modules of the app. */
-static int search_bundle(lua_State *L)
-{
-    const char *name = luaL_checkstring(L, 1);
     struct slice text;
-    if (library_find(L, buffer_slice(&vm_of(L)->bundle), name, &text)) {
-        library_load(L, lua_tostring(L, -1), text);
-        lua_insert(L, -2);
-        return 2;
-    }
-    lua_pushfstring(L, "no file '%s.lua' in the app", luaL_gsub(L, name, ".", "/"));
-    return 1;
+    if (!library_find(L, buffer_slice(&vm_of(L)->bundle), luaL_checkstring(L, 1), &text)) return 0;
+    value_push_text(L, text);
+    return 2;
 }
 
+/* Runs prelude.lua, and pushes the function that loads the app. */
 static void open_libraries(lua_State *L)
 {
+    static const luaL_Reg functions[] = {
+        {"distance", distance},     {"add", add},
+        {"watch", watch},           {"find", find},
+        {"library", library_chunk}, {"unpark", exchange_unpark},
+        {"json", request_json},     {"key", ranges_key},
+        {"unkey", ranges_unkey},    {NULL, NULL},
+    };
     static const struct ranges_host no_budget;
     luaL_openlibs(L);
-    lua_register(L, "print", print);
-    lua_register(L, "sleep", tasks_sleep);
-    lua_createtable(L, 0, 1);
-    value_push_object_function(L);
-    lua_setfield(L, -2, "object");
-    value_push_array_function(L);
-    lua_setfield(L, -2, "array");
-    value_push_null(L);
-    lua_setfield(L, -2, "null");
-    lua_pushlightuserdata(L, (void *)(uintptr_t)&no_budget);
-    luaL_setfuncs(L, (const luaL_Reg[]){{"key", ranges_key}, {"unkey", ranges_unkey}, {NULL, NULL}}, 1);
-    lua_setglobal(L, "moonclave");
-    value_push_null(L);
-    lua_setglobal(L, "null");
+    library_open(L);
     value_name_null(L);
     library_push(L, "moonclave/api/prelude.lua");
+    lua_newtable(L);
+    lua_pushlightuserdata(L, (void *)(uintptr_t)&no_budget);
+    luaL_setfuncs(L, functions, 1);
+    value_add_constructors(L);
+    cluster_add_functions(L);
+    luaL_setfuncs(L, tasks_functions, 0);
+    luaL_setfuncs(L, modules_functions, 0);
     lua_pushlightuserdata(L, (void *)(uintptr_t)&wait_value);
-    lua_pushcfunction(L, exchange_unpark);
-    luaL_getsubtable(L, LUA_REGISTRYINDEX, PARKED);
-    lua_pushcfunction(L, watch);
-    lua_call(L, 4, 1);
+    lua_call(L, 2, 2);
     vm_of(L)->turn = luaL_ref(L, LUA_REGISTRYINDEX);
-    request_open(L);
-    luaL_requiref(L, "moonclave.cluster", cluster_open, 0);
-    luaL_requiref(L, "moonclave.http", http_client_open, 0);
-    library_open(L);
-
-    library_search_with(L, search_bundle);
-    modules_open(L);
-    lua_settop(L, 0);
 }
 
 /* ---- creating, calling and freeing ---- */
@@ -264,24 +214,24 @@ struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, str
     vm->api = api;
     vm->heap.max = api->ports.memory_max;
     buffer_append_slice(&vm->bundle, bundle);
-    vm->L = lua_newstate(heap_allocate, &vm->heap);
-    *(struct vm **)lua_getextraspace(vm->L) = vm;
-    open_libraries(vm->L);
-    lua_sethook(vm->L, check_budget, LUA_MASKCOUNT, HOOK_STEPS);
-
-    lua_State *L = vm->L;
+    lua_State *L = vm->L = lua_newstate(heap_allocate, &vm->heap);
+    *(struct vm **)lua_getextraspace(L) = vm;
     lua_pushcfunction(L, to_text);
-    lua_pushcfunction(L, load_app);
-    lua_pushlightuserdata(L, &config);
-    lua_pushlightuserdata(L, &names);
+    open_libraries(L);
+    lua_sethook(L, check_budget, LUA_MASKCOUNT, HOOK_STEPS);
+    value_push_bytes(L, config);
+    value_push_bytes(L, names);
     vm_enter(vm, API_LOAD_BUDGET_MS);
-    int status = lua_pcall(L, 2, 0, 1);
+    int status = lua_pcall(L, 2, 3, 1);
     vm_leave(vm);
     if (status != LUA_OK) {
         error_set(error, ERROR_SCRIPT, "%s", lua_tostring(L, -1));
         vm_free(vm);
         return NULL;
     }
+    vm->on_event = luaL_ref(L, LUA_REGISTRYINDEX);
+    vm->stop = luaL_ref(L, LUA_REGISTRYINDEX);
+    value_encode(L, -1, &vm->access);
     lua_settop(L, 0);
     return vm;
 }
@@ -292,7 +242,7 @@ void vm_call(struct vm *vm, const char *name, int function, struct slice argumen
     if (function == LUA_REFNIL) return;
     lua_pushcfunction(L, to_text);
     lua_rawgeti(L, LUA_REGISTRYINDEX, function);
-    push_or_nil(L, argument);
+    value_push_bytes(L, argument);
     vm_enter(vm, budget_ms);
     int status = lua_pcall(L, 1, 0, -3);
     vm_leave(vm);

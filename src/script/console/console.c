@@ -58,38 +58,28 @@ static int write_output(lua_State *L)
     return 1;
 }
 
-/* Implements status() and members(). The upvalue is the name. */
+/* report("status" or "members") -> value */
 static int get_report(lua_State *L)
 {
     struct console *console = console_of(L);
-    struct buffer bytes = {0};
-    console->ports.get_report(console->ports.context, lua_tostring(L, lua_upvalueindex(1)), &bytes);
-    struct mp_reader reader = mp_reader_of(buffer_slice(&bytes));
-    bool limited = console->heap.limited;
-    console->heap.limited = false; /* an error would leak the bytes */
-    if (!value_push(L, &reader)) lua_pushnil(L);
-    console->heap.limited = limited;
-    buffer_deinit(&bytes);
+    buffer_clear(&console->scratch);
+    console->ports.get_report(console->ports.context, lua_tostring(L, 1), &console->scratch);
+    value_push_text(L, buffer_slice(&console->scratch)); /* A finalizer may use the buffer during the next line. */
+    value_push_bytes(L, value_text(L, -1));
     return 1;
 }
 
 static int open_libraries(lua_State *L)
 {
-    static const char *const reports[] = {"status", "members"};
     library_open_pure(L, true);
     luaL_requiref(L, LUA_COLIBNAME, luaopen_coroutine, 1);
     luaL_requiref(L, LUA_OSLIBNAME, luaopen_os, 1);
-    for (size_t i = 0; i < sizeof reports / sizeof *reports; i++) {
-        lua_pushstring(L, reports[i]);
-        lua_pushcclosure(L, get_report, 1);
-        lua_setglobal(L, reports[i]);
-    }
-    value_push_null(L);
-    lua_setglobal(L, "null");
     value_name_null(L);
     library_push(L, "moonclave/console.lua");
     lua_pushcfunction(L, write_output);
-    lua_call(L, 1 + console_state_open(L), 0);
+    lua_pushcfunction(L, get_report);
+    value_push_null(L);
+    lua_call(L, 3 + console_state_open(L), 0);
     return 0;
 }
 
@@ -114,6 +104,7 @@ void console_free(struct console *console)
     console->cancelled = console->exhausted = true; /* This ends the __gc functions of scripts. */
     lua_close(console->L);
     buffer_deinit(&console->output);
+    buffer_deinit(&console->scratch);
     memory_free(console);
 }
 
@@ -336,7 +327,6 @@ bool console_step(struct console *console, unsigned slice_us, struct buffer *out
     int count = 0, status = LUA_YIELD;
     const struct state *state = console->ports.state(console->ports.context);
     if (state != NULL && state_is_open(state) && !console->cancelled) return true;
-    console->slice++;
     console->paused = false;
     console->slice_ns = (uint64_t)slice_us * 1000;
     console->slice_began_ns = budget_cpu_ns();

@@ -1,7 +1,7 @@
 /*
  * The console: runs Lua that a person types, to inspect a node. It has a Lua state separate from the app's, never runs
  * code of the state machine, and sees the state through read-only handles. It runs in slices, between which the
- * node works and the state may change: handles are looked up again in each slice.
+ * node works and the state may change: a handle looks its table up again at each use.
  *
  * Scripts have Lua without access to files or processes (of os only the clocks); `state`, with pairs, #, count(t) and
  * the other functions of ranges.h; status() and members(). Globals last until the console is freed.

@@ -15,11 +15,11 @@ struct console {
     int reference;     /* to the thread, in the registry */
     bool paused;       /* it yielded because its slice was over */
     bool cancelled, exhausted;
-    uint64_t slice; /* The number of the slice. Tables of the state do not move within a slice. */
     uint64_t slice_began_ns, slice_ns, spent_ns;
     struct heap heap;     /* limited while scripts run */
     struct buffer output; /* printed */
     bool output_cut;
+    struct buffer scratch; /* A temporary buffer, which a Lua error cannot leak. */
 };
 
 static inline struct console *console_of(lua_State *L)

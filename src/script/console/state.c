@@ -1,96 +1,66 @@
 /*
- * `state` in the console: read-only handles to tables of the tree. A handle is its parent and a key, and finds its
- * table again in each slice, because the state may change between slices. So handles keep no memory of the tree alive,
- * and never show old data: the table is current, or the handle says that it no longer exists.
+ * `state` in the console: read-only handles to tables of the tree. A handle is a userdata that holds the path of its
+ * table: all keys from the root on, as msgpack. Each use follows that path again, because the state may change between
+ * slices. So a handle keeps no memory of the tree alive, and never shows old data.
  */
 #include "script/console/internal.h"
 
 #include "script/ranges.h"
 #include "script/tree.h"
+#include "script/values.h"
 
 #include <lauxlib.h>
+#include <string.h>
 
 #define HANDLE "moonclave.state"
-
-/* A userdata with two values: the parent (nil: the root) and the key in it. */
-struct handle {
-    const struct state_table *table;
-    uint64_t slice; /* in which the table was found */
-};
-enum { PARENT = 1, KEY = 2 };
 
 bool console_is_handle(lua_State *L, int at)
 {
     return luaL_testudata(L, at, HANDLE) != NULL;
 }
 
-/* ---- names ---- */
+/* ---- paths ---- */
 
-/* Pushes and returns the name of a handle, such as "state.items.a". */
-static const char *push_name(lua_State *L, int at)
+static struct slice check_path(lua_State *L, int at)
 {
-    at = lua_absindex(L, at);
-    luaL_checkstack(L, 6, "too deep");
-    if (lua_getiuservalue(L, at, PARENT) == LUA_TNIL) {
-        lua_pop(L, 1);
-        return lua_pushliteral(L, "state");
-    }
-    const char *parent = push_name(L, -1);
-    bool named = lua_getiuservalue(L, at, KEY) == LUA_TSTRING;
-    lua_pushfstring(L, named ? "%s.%s" : "%s[%s]", parent, luaL_tolstring(L, -1, NULL));
-    lua_insert(L, -5);
-    lua_pop(L, 4); /* the parent, its name, the key, its text */
+    return slice_of(luaL_checkudata(L, at, HANDLE), lua_rawlen(L, at));
+}
+
+/* Pushes and returns the name of a path, such as "state.items.a". */
+static const char *push_name(lua_State *L, struct slice path)
+{
+    lua_pushliteral(L, "state");
+    for (struct mp_reader keys = mp_reader_of(path); !mp_at_end(&keys); lua_concat(L, 2))
+        value_push_step(L, tree_read_key(&keys));
     return lua_tostring(L, -1);
 }
 
-/* ---- from a handle to its table ---- */
-
 const struct state_table *console_table(lua_State *L, int at)
 {
-    struct console *console = console_of(L);
-    struct handle *handle = luaL_checkudata(L, at, HANDLE);
-    if (handle->slice == console->slice) return handle->table;
-    at = lua_absindex(L, at);
-    luaL_checkstack(L, 4, "too deep");
-    const struct state *state = console->ports.state(console->ports.context);
-    const struct state_table *table = NULL;
-    struct state_key key;
+    const struct console_ports *ports = &console_of(L)->ports;
+    const struct state *state = ports->state(ports->context);
+    struct slice path = check_path(L, at);
     if (state == NULL) luaL_error(L, "there is no state yet");
-    if (lua_getiuservalue(L, at, PARENT) == LUA_TNIL) {
-        table = state_root(state);
-    } else {
-        const struct state_table *parent = console_table(L, -1);
-        lua_getiuservalue(L, at, KEY);
-        if (tree_to_key(L, -1, &key)) table = state_get_table(parent, key);
-        lua_pop(L, 1);
-    }
-    lua_pop(L, 1);
-    if (table == NULL) luaL_error(L, "%s no longer exists: the state has changed", push_name(L, at));
-    handle->table = table;
-    handle->slice = console->slice;
+    const struct state_table *table = state_root(state);
+    for (struct mp_reader keys = mp_reader_of(path); table != NULL && !mp_at_end(&keys);)
+        table = state_get_table(table, tree_read_key(&keys));
+    if (table == NULL) luaL_error(L, "%s no longer exists: the state has changed", push_name(L, path));
     return table;
 }
 
-/* Pops the key on top; pushes a handle with this key and the parent at `parent`. */
-static void push_handle(lua_State *L, int parent, const struct state_table *table)
+/* Pushes the value of a key of the handle at 1. A table becomes a handle. */
+static void push_value(lua_State *L, struct state_key key, struct state_value value)
 {
-    parent = lua_absindex(L, parent);
-    struct handle *handle = lua_newuserdatauv(L, sizeof *handle, 2);
-    handle->table = table;
-    handle->slice = console_of(L)->slice;
-    luaL_setmetatable(L, HANDLE);
-    lua_pushvalue(L, parent);
-    lua_setiuservalue(L, -2, PARENT);
-    lua_insert(L, -2);
-    lua_setiuservalue(L, -2, KEY);
-}
-
-static void push_value(lua_State *L, int parent, struct state_key key, struct state_value value)
-{
-    parent = lua_absindex(L, parent);
+    struct buffer *path = &console_of(L)->scratch;
     if (tree_push_plain(L, value)) return;
-    tree_push_key(L, key);
-    push_handle(L, parent, value.table);
+    buffer_clear(path);
+    buffer_append_slice(path, check_path(L, 1));
+    tree_write_key(key, path);
+    value_push_text(L, buffer_slice(path)); /* A finalizer that runs in the next line may use the buffer. */
+    void *handle = lua_newuserdatauv(L, lua_rawlen(L, -1), 0);
+    memcpy(handle, lua_tostring(L, -2), lua_rawlen(L, -2));
+    luaL_setmetatable(L, HANDLE);
+    lua_remove(L, -2);
 }
 
 /* ---- what a handle can do ---- */
@@ -100,7 +70,7 @@ static int handle_index(lua_State *L)
     const struct state_table *table = console_table(L, 1);
     struct state_key key;
     if (!tree_to_key(L, 2, &key)) return 0;
-    push_value(L, 1, key, state_get(table, key));
+    push_value(L, key, state_get(table, key));
     return 1;
 }
 
@@ -117,27 +87,27 @@ static int handle_equal(lua_State *L)
     return 1;
 }
 
-/* Pushes the first key of the range after `last` (an absolute index; nil: the first of all) and its value. Each step
- * searches again: the state may have changed since the last one. */
-static int push_next(lua_State *L, int handle, int last, struct state_range range)
+/* Pushes the next key in a range of the handle at 1, and its value. The last key is on top; nil asks for the first key.
+ * Each step searches again, because the state may have changed. */
+static int push_next(lua_State *L, struct state_range range)
 {
-    const struct state_table *table = console_table(L, handle);
+    const struct state_table *table = console_table(L, 1);
     struct state_key key, previous;
     struct state_value value;
-    bool has_last = !lua_isnil(L, last) && tree_to_key(L, last, &previous);
+    bool has_last = tree_to_key(L, -1, &previous);
     if (!tree_next(table, range, has_last ? &previous : NULL, &key, &value)) {
         lua_pushnil(L);
         return 1;
     }
     tree_push_key(L, key);
-    push_value(L, handle, key, value);
+    push_value(L, key, value);
     return 2;
 }
 
 static int handle_next(lua_State *L)
 {
     lua_settop(L, 2);
-    return push_next(L, 1, 2, (struct state_range){0});
+    return push_next(L, (struct state_range){0});
 }
 
 static int is_handle(lua_State *L)
@@ -148,7 +118,7 @@ static int is_handle(lua_State *L)
 
 static int name_of(lua_State *L)
 {
-    push_name(L, 1);
+    push_name(L, check_path(L, 1));
     return 1;
 }
 
@@ -169,7 +139,7 @@ static int scan_next(lua_State *L)
     lua_replace(L, 1);
     tree_read_range(L, lua_upvalueindex(SCAN_OPTIONS), "range", &options);
     if (lua_isnil(L, 2) && options.after) tree_push_key(L, *options.after);
-    return push_next(L, 1, lua_gettop(L), options.range);
+    return push_next(L, options.range);
 }
 
 static int scan(lua_State *L)
@@ -195,7 +165,7 @@ int console_state_open(lua_State *L)
     luaL_setfuncs(L, methods, 0);
     lua_pushglobaltable(L);
     ranges_functions(L, &ranges);
-    *(struct handle *)lua_newuserdatauv(L, sizeof(struct handle), 2) = (struct handle){0};
+    lua_newuserdatauv(L, 0, 0);
     luaL_setmetatable(L, HANDLE);
     lua_setfield(L, -2, "state");
     lua_pop(L, 1);

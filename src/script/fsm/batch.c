@@ -168,10 +168,9 @@ bool fsm_dispatches(const struct fsm *fsm, struct slice name)
 int fsm_push_denied(lua_State *L)
 {
     struct slice denied = fsm_of(L)->denied;
-    struct mp_reader reader = mp_reader_of(denied);
     if (denied.size == 0) return 0;
     budget_charge(L, denied.size);
-    return value_push(L, &reader) ? 1 : sandbox_raise(L, "the denied names of this call are not valid");
+    return value_push_bytes(L, denied) ? 1 : sandbox_raise(L, "the denied names of this call are not valid");
 }
 
 /* ---- ctx.publish ---- */
@@ -179,12 +178,8 @@ int fsm_push_denied(lua_State *L)
 int fsm_publish(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    for (int at = 1; at <= 2; at++) {
-        numbers_prepare_text(L, at);
-        luaL_checkstring(L, at);
-    }
+    struct slice channel = sandbox_check_text(L, 1), message = sandbox_check_text(L, 2);
     if (fsm->mode != FSM_COMMAND || fsm->budget.sliced) return sandbox_raise(L, "only a command can publish");
-    struct slice channel = value_text(L, 1), message = value_text(L, 2);
     budget_charge_bytes(L, channel.size + message.size);
     if (fsm->published.size + channel.size + message.size > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
     mp_write_string(&fsm->published, channel);

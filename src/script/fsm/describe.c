@@ -50,7 +50,6 @@ void fsm_about(struct fsm *fsm, struct slice bundle, struct buffer *out)
 {
     struct source source = {fsm, bundle};
     struct heap heap = {0};
-    struct mp_reader names = mp_reader_of(fsm_names(fsm)), types = mp_reader_of(fsm_types(fsm));
     lua_State *reader = lua_newstate(heap_allocate, &heap); /* no limit: nothing raises */
     library_open_pure(reader, true);
     library_push(reader, "moonclave/api/about.lua");
@@ -58,8 +57,8 @@ void fsm_about(struct fsm *fsm, struct slice bundle, struct buffer *out)
     lua_pushcclosure(reader, find, 1);
     value_push_object_function(reader);
     lua_call(reader, 2, 1);
-    value_push(reader, &names);
-    value_push(reader, &types);
+    value_push_bytes(reader, fsm_names(fsm));
+    value_push_bytes(reader, fsm_types(fsm));
     lua_call(reader, 2, 1);
     value_encode(reader, -1, out);
     lua_close(reader);

@@ -97,8 +97,7 @@ static int base_require(lua_State *L)
     const struct fsm *fsm = fsm_of(L);
     bool loads = fsm->mode == FSM_LOADING && !frozen_is_closed(L);
     struct slice source;
-    numbers_prepare_text(L, 1);
-    const char *name = luaL_checkstring(L, 1);
+    const char *name = (const char *)sandbox_check_text(L, 1).data;
     bool named = false;
     for (const char *const *one = libraries; *one; one++) named |= strcmp(name, *one) == 0;
     bool library = named && !library_find(L, fsm->bundle, name, &source);

@@ -47,13 +47,6 @@ static struct slice find_path(struct fsm *fsm, const struct state_table *table, 
     return buffer_slice(&fsm->path);
 }
 
-static struct state_key read_key(struct mp_reader *path)
-{
-    struct mp_item item;
-    mp_read(path, &item);
-    return item.type == MP_STRING ? state_key_string(item.string) : state_key_integer(item.integer);
-}
-
 /* ---- expiries by path ---- */
 
 static bool is_detached(struct slice path)
@@ -120,7 +113,7 @@ static uint64_t write_carried(struct fsm *fsm, size_t from, bool removes, const 
     uint64_t written = 0;
     while (mp_read(&reader, &time) && mp_read_string(&reader, &rest)) {
         struct mp_reader keys = mp_reader_of(rest);
-        struct state_key first = read_key(&keys);
+        struct state_key first = tree_read_key(&keys);
         if (!first.is_string && first.integer >= 1 && first.integer <= count)
             first.integer = positions[first.integer - 1];
         tree_write_key(first, &fsm->path);
@@ -221,8 +214,8 @@ void expiry_fire(struct fsm *fsm, struct slice path)
 {
     struct mp_reader keys = mp_reader_of(path);
     struct state_table *table = state_root(fsm->state);
-    struct state_key key = read_key(&keys);
-    for (; !mp_at_end(&keys); key = read_key(&keys)) table = state_get_table(table, key);
+    struct state_key key = tree_read_key(&keys);
+    for (; !mp_at_end(&keys); key = tree_read_key(&keys)) table = state_get_table(table, key);
     assert(state_get(table, key).type != STATE_NIL);
     expiry_detach(fsm, table, key);
     state_put(fsm->state, table, key, state_nil());

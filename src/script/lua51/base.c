@@ -7,7 +7,7 @@
 
 static struct slice optional_text(lua_State *L, int at, const char *otherwise)
 {
-    return lua_isnoneornil(L, at) ? slice_text(otherwise) : lua51_check_text(L, at);
+    return lua_isnoneornil(L, at) ? slice_text(otherwise) : sandbox_check_text(L, at);
 }
 
 /* ---- errors ---- */
@@ -24,7 +24,7 @@ static int base_error(lua_State *L)
     int64_t level = lua51_optional_whole(L, 2, 1);
     lua_settop(L, 1);
     if (lua_isstring(L, 1) && level > 0 && level < LUA51_DEPTH_MAX) {
-        lua51_check_text(L, 1);
+        sandbox_check_text(L, 1);
         luaL_where(L, (int)level);
         lua_insert(L, 1);
         lua_concat(L, 2);
@@ -102,7 +102,7 @@ static int base_tostring(lua_State *L)
         lua_call(L, 1, 1);
     } else if (lua_isstring(L, 1)) {
         lua_settop(L, 1);
-        lua51_check_text(L, 1);
+        sandbox_check_text(L, 1);
     } else if (lua_isboolean(L, 1)) {
         lua_pushstring(L, lua_toboolean(L, 1) ? "true" : "false");
     } else {
@@ -114,7 +114,7 @@ static int base_tostring(lua_State *L)
 static bool to_number_in_base(lua_State *L, int64_t base, double *number)
 {
     char *end;
-    const char *text = (const char *)lua51_check_text(L, 1).data;
+    const char *text = (const char *)sandbox_check_text(L, 1).data;
     luaL_argcheck(L, base >= 2 && base <= 36, 2, "base out of range");
     budget_charge(L, lua_rawlen(L, 1));
     *number = (double)strtoull(text, &end, (int)base);
@@ -147,7 +147,7 @@ static int base_select(lua_State *L)
 
 static int base_loadstring(lua_State *L)
 {
-    struct slice text = lua51_check_text(L, 1), name = optional_text(L, 2, (const char *)text.data);
+    struct slice text = sandbox_check_text(L, 1), name = optional_text(L, 2, (const char *)text.data);
     if (lua51_load(L, text, (const char *)name.data, false)) return 1;
     lua_pushnil(L);
     lua_insert(L, -2);
@@ -283,7 +283,7 @@ static int table_concat(lua_State *L)
         lua_rawgeti(L, 1, i);
         if (!lua_isstring(L, -1))
             return luaL_error(L, "invalid value (%s) at index %d in table for 'concat'", luaL_typename(L, -1), (int)i);
-        struct slice text = lua51_check_text(L, -1);
+        struct slice text = sandbox_check_text(L, -1);
         lua51_write(L, text.data, text.size);
         if (i < last) lua51_write(L, separator.data, separator.size);
     }

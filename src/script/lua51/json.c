@@ -289,7 +289,7 @@ static void decode(struct parser *p, int kind)
 static int json_decode(lua_State *L)
 {
     luaL_argcheck(L, lua_gettop(L) == 1, 1, "expected 1 argument");
-    size_t size = lua51_check_text(L, 1).size;
+    size_t size = sandbox_check_text(L, 1).size;
     struct parser p = {.L = L, .text = lua_tostring(L, 1)};
     if (size >= 2 && (!p.text[0] || !p.text[1])) return luaL_error(L, "JSON parser does not support UTF-16 or UTF-32");
     budget_charge(L, size / 2);

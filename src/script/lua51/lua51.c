@@ -61,8 +61,7 @@ static void import_field(lua_State *L, int at, int depth, bool read_only)
 /* Pushes a copy of the table at `from`. Keys that are not those of a list are put in their sorted order. */
 static void import_table(lua_State *L, int from, int depth, bool read_only)
 {
-    lua_Integer count = 0, listed = 0;
-    for (lua_pushnil(L); lua_next(L, from); lua_pop(L, 1)) count++;
+    lua_Integer count = value_count_keys(L, from), listed = 0;
     budget_charge(L, 4 + 2 * (uint64_t)count);
     lua51_new_table(L, (int)count, 0);
     for (; listed < count && lua_rawgeti(L, from, listed + 1) != LUA_TNIL; listed++) {
@@ -174,7 +173,7 @@ static int refuse_missing(lua_State *L)
     if (!budget_of(L)->lua51) return 0;
     if (!lua_isstring(L, 2))
         return luaL_error(L, "Second argument to luaProtectedTableError must be a string or number");
-    return luaL_error(L, "Script attempted to access nonexistent global variable '%s'", lua51_check_text(L, 2).data);
+    return luaL_error(L, "Script attempted to access nonexistent global variable '%s'", sandbox_check_text(L, 2).data);
 }
 
 /* lua51.globals(values, bare) */

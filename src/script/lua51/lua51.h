@@ -66,7 +66,7 @@ void lua51_tables_open(lua_State *L);
 int lua51_event(lua_State *L);             /* Compiled code calls it with an enum bytecode_event and a value. */
 bool lua51_is_table(lua_State *L, int at); /* Is it a table that a script can change? */
 void lua51_new_table(lua_State *L, int elements, int fields);
-void lua51_put(lua_State *L, int at);         /* Is lua_rawset for a script's table. Raises for a view. */
+void lua51_put(lua_State *L, int at);         /* Does lua_rawset on a script's table. Raises for a view. */
 void lua51_will_change(lua_State *L, int at); /* Call it before lua_rawseti. Raises for a view. */
 /* Pushes a list of the table's keys in the order of `pairs`, and returns their number. Some may have been deleted. */
 lua_Integer lua51_push_keys(lua_State *L, int at);
@@ -84,11 +84,10 @@ double lua51_check_number(lua_State *L, int at);
 int64_t lua51_whole(double number); /* Drops the fraction. Returns INT64_MIN if the rest does not fit, as on x86-64. */
 int64_t lua51_check_whole(lua_State *L, int at);
 int64_t lua51_optional_whole(lua_State *L, int at, int64_t otherwise);
-double lua51_one_nan(double number);                 /* Replaces every NaN by the one that x86-64 computes. */
-uint64_t lua51_to_bits(double number, size_t size);  /* Returns the bits of a float of 4 or 8 bytes. */
-double lua51_from_bits(uint64_t bits, size_t size);  /* Returns the float of 4 or 8 bytes that has these bits. */
-int64_t lua51_signed(uint64_t bits, size_t size);    /* Extends the sign of an integer of `size` bytes. */
-struct slice lua51_check_text(lua_State *L, int at); /* Returns a string argument. A number becomes its text. */
+double lua51_one_nan(double number);                /* Replaces every NaN by the one that x86-64 computes. */
+uint64_t lua51_to_bits(double number, size_t size); /* Returns the bits of a float of 4 or 8 bytes. */
+double lua51_from_bits(uint64_t bits, size_t size); /* Returns the float of 4 or 8 bytes that has these bits. */
+int64_t lua51_signed(uint64_t bits, size_t size);   /* Extends the sign of an integer of `size` bytes. */
 /* Replaces the number on top by a value that `..` of Lua 5.4 prints as Lua 5.1 prints the number. */
 void lua51_prepare_operand(lua_State *L);
 void lua51_arithmetic(lua_State *L); /* Adds the events of the operators to the metatable on top. */

@@ -171,7 +171,7 @@ static void unpack(lua_State *L, struct slice *rest, int depth)
 /* Pushes the offset after the values, or -1 at the end, and then up to `limit` values. Returns their number. */
 static int unpack_some(lua_State *L, int64_t limit, int64_t offset)
 {
-    struct slice text = lua51_check_text(L, 1), rest = text;
+    struct slice text = sandbox_check_text(L, 1), rest = text;
     if (offset < 0 || limit < 0)
         luaL_error(L, "Invalid request to unpack with offset of %d and limit of %d.", (int)offset, (int)text.size);
     if ((uint64_t)offset > text.size)

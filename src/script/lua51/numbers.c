@@ -82,13 +82,6 @@ int64_t lua51_optional_whole(lua_State *L, int at, int64_t otherwise)
     return lua_isnoneornil(L, at) ? otherwise : lua51_check_whole(L, at);
 }
 
-struct slice lua51_check_text(lua_State *L, int at)
-{
-    numbers_prepare_text(L, at);
-    luaL_checkstring(L, at);
-    return value_text(L, at);
-}
-
 /* The value stays a number where it can, because a __concat may get it. Lua 5.4 adds ".0" to a float whose text looks
  * like an integer; its other texts are those of Lua 5.1. */
 void lua51_prepare_operand(lua_State *L)

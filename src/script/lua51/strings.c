@@ -83,8 +83,8 @@ static void write_item(lua_State *L, int at, const char *form, char letter)
 {
     char item[ITEM_BYTES_MAX] = "";
     if (letter == 'q') {
-        write_quoted(L, lua51_check_text(L, at));
-    } else if (letter == 's' && lua51_check_text(L, at).size >= 100 && !strchr(form, '.')) {
+        write_quoted(L, sandbox_check_text(L, at));
+    } else if (letter == 's' && sandbox_check_text(L, at).size >= 100 && !strchr(form, '.')) {
         lua51_write(L, lua_tostring(L, at), lua_rawlen(L, at));
     } else if (letter == 's') {
         snprintf(item, sizeof item, form, lua_tostring(L, at));
@@ -106,7 +106,7 @@ static void write_item(lua_State *L, int at, const char *form, char letter)
 
 static int string_format(lua_State *L)
 {
-    struct slice format = lua51_check_text(L, 1);
+    struct slice format = sandbox_check_text(L, 1);
     const char *at = (const char *)format.data, *end = at + format.size;
     buffer_clear(&fsm_of(L)->scratch);
     for (int argument = 1, top = lua_gettop(L); at < end; at++) {
@@ -159,7 +159,7 @@ struct layout {
 
 static struct layout layout_of(lua_State *L)
 {
-    budget_charge(L, lua51_check_text(L, 1).size);
+    budget_charge(L, sandbox_check_text(L, 1).size);
     return (struct layout){.L = L, .at = lua_tostring(L, 1), .alignment = 1};
 }
 
@@ -225,7 +225,7 @@ static int struct_pack(lua_State *L)
     for (int at = 2; read_option(&layout, out->size); at += layout.option != 'x') {
         lua51_write(L, zeros, layout.padding + (layout.option == 'x'));
         if (layout.option == 'c' || layout.option == 's') {
-            struct slice text = lua51_check_text(L, at);
+            struct slice text = sandbox_check_text(L, at);
             luaL_argcheck(L, text.size >= layout.size, at + 1, "string too short");
             lua51_write(L, text.data, layout.size ? layout.size : text.size + (layout.option == 's'));
         } else if (layout.option != 'x') {
@@ -257,7 +257,7 @@ static size_t pop_size(lua_State *L, size_t left)
 static int struct_unpack(lua_State *L)
 {
     struct layout layout = layout_of(L);
-    struct slice data = lua51_check_text(L, 2);
+    struct slice data = sandbox_check_text(L, 2);
     size_t at = (size_t)lua51_optional_whole(L, 3, 1);
     luaL_argcheck(L, at-- > 0, 3, "offset must be 1 or greater");
     lua_settop(L, 3);
@@ -304,7 +304,7 @@ void lua51_struct(lua_State *L)
 
 int lua51_sha1(lua_State *L)
 {
-    struct slice text = lua51_check_text(L, 1);
+    struct slice text = sandbox_check_text(L, 1);
     char digits[SHA1_TEXT_SIZE + 1];
     budget_charge(L, 100 + text.size / 2);
     sha1_text(text, digits);

@@ -424,8 +424,7 @@ int sandbox_run_file(lua_State *L, const char *path, struct slice source)
 
 int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *why_not)
 {
-    numbers_prepare_text(L, 1);
-    const char *name = luaL_checkstring(L, 1);
+    const char *name = (const char *)sandbox_check_text(L, 1).data;
     struct slice source;
     lua_settop(L, 1);
     lua_rawgeti(L, LUA_REGISTRYINDEX, modules);

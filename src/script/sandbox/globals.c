@@ -71,8 +71,7 @@ static int first_checked(lua_State *L)
 /* utf8.codes refuses a stray continuation byte, as Lua does from 5.4.5 on. The upvalues are the stock functions. */
 static int codes_next(lua_State *L)
 {
-    numbers_prepare_text(L, 1);
-    const uint8_t *text = (const uint8_t *)luaL_checkstring(L, 1);
+    const uint8_t *text = sandbox_check_text(L, 1).data;
     if (lua_tointeger(L, 2) < 0 || lua_tocfunction(L, lua_upvalueindex(1))(L) == 0) return 0;
     const uint8_t *first = text + lua_tointeger(L, -2) - 1;
     int size = 1;
@@ -82,8 +81,7 @@ static int codes_next(lua_State *L)
 
 static int codes(lua_State *L)
 {
-    numbers_prepare_text(L, 1);
-    luaL_argcheck(L, (*luaL_checkstring(L, 1) & 0xC0) != 0x80, 1, "invalid UTF-8 code");
+    luaL_argcheck(L, (*sandbox_check_text(L, 1).data & 0xC0) != 0x80, 1, "invalid UTF-8 code");
     lua_tocfunction(L, lua_upvalueindex(1))(L);
     lua_pushvalue(L, -3);
     lua_pushcclosure(L, codes_next, 1);

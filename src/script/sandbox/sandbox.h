@@ -18,7 +18,7 @@ struct sandbox_handles {
     void (*insert)(lua_State *L, lua_Integer length, lua_Integer position);
     int (*remove)(lua_State *L, lua_Integer length, lua_Integer position); /* Pushes the element, and returns 1. */
     void (*permute)(lua_State *L, const uint32_t *order, uint32_t count);  /* `order` lists old positions, from 0. */
-    bool (*is_lua51_table)(lua_State *L, int at); /* Tells another kind of table that cannot be a metatable. */
+    bool (*is_lua51_table)(lua_State *L, int at); /* Has a script in Lua 5.1 made this table? */
 };
 
 extern const char sandbox_handle_key; /* A table that is a handle has its number under this address. */
@@ -52,9 +52,10 @@ bool sandbox_sealed(lua_State *L, int at); /* Is the table such a proxy? */
 void sandbox_base_functions(lua_State *L);
 void sandbox_string_functions(lua_State *L);
 void sandbox_table_functions(lua_State *L);
+struct slice sandbox_check_text(lua_State *L, int at); /* Returns a string argument. A number becomes its text. */
 int sandbox_next(lua_State *L);
 int sandbox_tostring(lua_State *L);
-int sandbox_log_text(lua_State *L); /* Is tostring with a charge for the bytes, which log(...) will join. */
+int sandbox_log_text(lua_State *L);                  /* Works like tostring, and charges for the bytes. For log(...). */
 int sandbox_raise(lua_State *L, const char *text);   /* Raises an error at the line of the innermost Lua function. */
 lua_Integer sandbox_push_keys(lua_State *L, int at); /* Pushes a Lua table's keys, sorted; returns their number. */
 /* Compiles and calls a file, pushes its result and returns 1. Raises. */

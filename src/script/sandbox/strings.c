@@ -1,6 +1,6 @@
 /*
- * The string functions that differ from Lua's own: those with patterns (pattern.c charges their
- * work), rep, format and pack. Strings are charged when their blocks are allocated (budget.h).
+ * The string functions that differ from Lua's own: those with patterns (pattern.c charges their work), rep, format and
+ * pack. Strings are charged when their blocks are allocated (budget.h).
  *
  * For a script in Lua 5.1 a search may begin after the end, an empty match may follow another match, and any character
  * may follow a percent sign in a replacement.
@@ -15,7 +15,7 @@
 #include <math.h>
 #include <stdlib.h>
 
-static struct slice check_slice(lua_State *L, int at)
+struct slice sandbox_check_text(lua_State *L, int at)
 {
     size_t size;
     numbers_prepare_text(L, at);
@@ -60,7 +60,7 @@ static int find_plain(lua_State *L, struct slice subject, struct slice text, siz
 
 static int find_or_match(lua_State *L, bool find)
 {
-    struct slice subject = check_slice(L, 1), text = check_slice(L, 2);
+    struct slice subject = sandbox_check_text(L, 1), text = sandbox_check_text(L, 2);
     size_t start = start_offset(L, 3, subject.size);
     if (start > subject.size && budget_of(L)->lua51) start = subject.size;
     if (start > subject.size) return push_nil(L);
@@ -95,7 +95,8 @@ static int string_match(lua_State *L)
 
 static int gmatch_next(lua_State *L)
 {
-    struct slice subject = check_slice(L, lua_upvalueindex(1)), text = check_slice(L, lua_upvalueindex(2));
+    struct slice subject = sandbox_check_text(L, lua_upvalueindex(1)),
+                 text = sandbox_check_text(L, lua_upvalueindex(2));
     const uint8_t *at = subject.data + frozen_position(L);
     lua_Integer last_end = lua_tointeger(L, lua_upvalueindex(4));
     const uint8_t *last = last_end < 0 ? NULL : subject.data + last_end;
@@ -118,8 +119,8 @@ static int gmatch_next(lua_State *L)
 
 static int string_gmatch(lua_State *L)
 {
-    struct slice subject = check_slice(L, 1);
-    check_slice(L, 2);
+    struct slice subject = sandbox_check_text(L, 1);
+    sandbox_check_text(L, 2);
     size_t start = start_offset(L, 3, subject.size);
     lua_settop(L, 2);
     lua_pushinteger(L, (lua_Integer)start);
@@ -133,7 +134,7 @@ static int string_gmatch(lua_State *L)
 static void add_expanded(struct pattern *pattern, luaL_Buffer *out, const uint8_t *start, const uint8_t *end)
 {
     lua_State *L = pattern->L;
-    struct slice text = check_slice(L, 3);
+    struct slice text = sandbox_check_text(L, 3);
     budget_charge_bytes(L, text.size);
     for (size_t i = 0; i < text.size; i++) {
         uint8_t c = text.data[i];
@@ -186,7 +187,7 @@ static void add_computed(struct pattern *pattern, luaL_Buffer *out, const uint8_
 
 static int string_gsub(lua_State *L)
 {
-    struct slice subject = check_slice(L, 1), text = check_slice(L, 2);
+    struct slice subject = sandbox_check_text(L, 1), text = sandbox_check_text(L, 2);
     int type = lua_type(L, 3);
     bool expanded = type == LUA_TSTRING || type == LUA_TNUMBER;
     if (!expanded && type != LUA_TFUNCTION && type != LUA_TTABLE && !sandbox_is_handle(L, 3))
@@ -194,7 +195,7 @@ static int string_gsub(lua_State *L)
     lua_Integer count_max = luaL_optinteger(L, 4, LUA_MAXINTEGER), done = 0;
     bool anchored = text.size > 0 && text.data[0] == '^';
     lua_settop(L, 3);
-    if (type == LUA_TNUMBER) check_slice(L, 3);
+    if (type == LUA_TNUMBER) sandbox_check_text(L, 3);
     struct pattern pattern;
     luaL_Buffer out;
     pattern_init(&pattern, L, subject, text);
@@ -225,9 +226,9 @@ static int string_gsub(lua_State *L)
 
 static int string_rep(lua_State *L)
 {
-    struct slice text = check_slice(L, 1), separator = {0};
+    struct slice text = sandbox_check_text(L, 1), separator = {0};
     lua_Integer count = luaL_checkinteger(L, 2);
-    if (!lua_isnoneornil(L, 3)) separator = check_slice(L, 3);
+    if (!lua_isnoneornil(L, 3)) separator = sandbox_check_text(L, 3);
     if (count <= 0 || text.size + separator.size == 0) {
         lua_pushliteral(L, "");
         return 1;
@@ -275,7 +276,7 @@ static struct slice quote_subnormal(lua_State *L, int at, struct slice format, s
     lua_pushlstring(L, (const char *)format.data + offset + 1, format.size - offset - 1);
     lua_concat(L, 3);
     lua_replace(L, 1);
-    return check_slice(L, 1);
+    return sandbox_check_text(L, 1);
 }
 
 /* Refuses what only some releases of Lua accept, and "%#g", for which glibc drops zeros that musl prints. `from` points
@@ -302,7 +303,7 @@ static void check_conversion(lua_State *L, const char *from, const char *letter)
  * errors name the script's line. */
 static int string_format(lua_State *L)
 {
-    struct slice format = check_slice(L, 1);
+    struct slice format = sandbox_check_text(L, 1);
     int arguments = lua_gettop(L), at = 1;
     uint64_t bytes = 0; /* This counts the strings that are printed whole. */
     for (size_t i = 0; i < format.size; i++) {
@@ -347,7 +348,7 @@ static void make_portable(lua_State *L)
 /* Calls Lua's pack, packsize or unpack. They are little-endian on every machine, unless the format says otherwise. */
 static int string_packed(lua_State *L)
 {
-    check_slice(L, 1);
+    sandbox_check_text(L, 1);
     numbers_prepare_text(L, 2);
     if (lua_type(L, 2) == LUA_TSTRING) budget_charge_bytes(L, lua_rawlen(L, 2));
     make_portable(L);
@@ -359,7 +360,7 @@ static int string_pack(lua_State *L)
 {
     uint64_t bytes = 0, sized = 0;
     for (int at = lua_gettop(L); at > 1; at--) bytes += lua_type(L, at) == LUA_TSTRING ? lua_rawlen(L, at) : 0;
-    for (const char *at = (const char *)check_slice(L, 1).data; (at = strchr(at, 'c')) != NULL;) {
+    for (const char *at = (const char *)sandbox_check_text(L, 1).data; (at = strchr(at, 'c')) != NULL;) {
         unsigned long long size = isdigit((uint8_t) * ++at) ? strtoull(at, NULL, 10) : 0;
         sized += size < UINT32_MAX ? size : UINT32_MAX;
     }
@@ -371,7 +372,7 @@ static int string_pack(lua_State *L)
 /* Each character of the format gives at most one result. */
 static int string_unpack(lua_State *L)
 {
-    luaL_argcheck(L, check_slice(L, 1).size < RESULTS_MAX, 1, "the format is too long");
+    luaL_argcheck(L, sandbox_check_text(L, 1).size < RESULTS_MAX, 1, "the format is too long");
     int results = string_packed(L);
     budget_charge(L, (uint64_t)results);
     return results;

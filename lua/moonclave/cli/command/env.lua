@@ -9,6 +9,16 @@ local function list(name, entries)
   return ('export %s=%s";${%s:-;}"'):format(name, quoted(entries), name)
 end
 
+-- Returns the absolute path of the folder whose moonclave/ has this module as a file.
+local function folder_of(module, paths, variable)
+  local file = package.searchpath(module, paths)
+  if not file then
+    error(("%s is not found: other Lua programs need the library as files, where `make install` and luarocks put "
+      .. "them, or in %s"):format(module, variable), 0)
+  end
+  return program.path(file):match "^(.*)/[^/]*/[^/]*$"
+end
+
 return {
   summary = "print the variables that let other Lua programs find the library",
   usage = "",
@@ -20,7 +30,8 @@ source tree, or a tree of luarocks.
   eval "$(moonclave env)"
 ]],
   run = function()
-    local lua, compiled = program.library("moonclave.sim", false), program.library("moonclave.simcore", true)
+    local lua = folder_of("moonclave.sim", package.path, "LUA_PATH")
+    local compiled = folder_of("moonclave.simcore", package.cpath, "LUA_CPATH")
     local own = program.path():match "^(.*)/"
     return nil, table.concat({ ("export PATH=%s:\"$PATH\""):format(quoted(own)),
       list("LUA_PATH", lua .. "/?.lua;" .. lua .. "/?/init.lua"), list("LUA_CPATH", compiled .. "/?.so") }, "\n")

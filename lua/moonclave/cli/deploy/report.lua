@@ -20,7 +20,7 @@ local function cut(text)
   return text:sub(1, (utf8.len(text) and utf8.offset(text, 0, SHOWN_MAX + 1) or SHOWN_MAX + 1) - 1) .. " ..."
 end
 
--- Formats one value of a difference between two states (src/bindings/common/changes.c). Returns nil if it is absent.
+-- Formats one value of a difference between two states (changes.lua). Returns nil if it is absent.
 local function shown(one, name)
   local keys = one[name .. "_keys"]
   if keys then return ("{ %d keys }"):format(keys) end

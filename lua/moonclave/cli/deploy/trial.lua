@@ -1,6 +1,7 @@
 -- Tries the new version of an app on a copy of the cluster's state, in this process: with the same code as on the
 -- nodes, and with the cluster's settings. Then it repeats the last commands of the log, since a version whose code does
 -- not fit the state may load without errors, and then fail in every write.
+local changes = require "moonclave.cli.deploy.changes"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local fsm = require "moonclave.fsm"
@@ -126,7 +127,7 @@ end
 -- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), then tries the commands in `log`. Returns {
 -- had_app, from, to, took_ms, logged }. If the cluster would refuse the version, the result also has `refused` and
 -- `traceback`. Otherwise it has `before` and `after` (the names that each version serves), `changes` (between the
--- states, as in src/bindings/common/changes.c), `bytes_before`, `bytes_after` and `commands`.
+-- states, as in changes.lua), `bytes_before`, `bytes_after` and `commands`.
 function M.run(reader, about, bundle, log)
   local app, trial = reader:system(), { bytes_before = 0, bytes_after = 0 }
   local old, new = fsm.new(about.settings), fsm.new(about.settings)
@@ -154,7 +155,7 @@ function M.run(reader, about, bundle, log)
     trial.refused, trial.traceback = text, frames ~= "" and frames ~= "[C]: in ?" and lines_of(frames) or nil
     return trial
   end
-  trial.before, trial.after, trial.changes = old:names(), new:names(), old:changes(new)
+  trial.before, trial.after, trial.changes = old:names(), new:names(), changes.between(old, new)
   each_piece(new, function(bytes) trial.bytes_after = trial.bytes_after + #bytes end)
   trial.commands = try_commands(old, new, trial.had_app and log or {}, entry)
   return trial

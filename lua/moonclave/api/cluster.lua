@@ -1,0 +1,34 @@
+-- Makes moonclave.cluster from the functions of src/script/api/cluster.c. lua/moonclave/meta/cluster.lua documents it.
+local native = ...
+local registry = debug.getregistry()
+
+-- The C code finds these metatables by their names (src/script/api/internal.h).
+local function define(name, metatable)
+  metatable.__name, registry[name] = name, metatable
+  return metatable
+end
+
+-- The cluster's errors and the app's own have different metatables, because an app's "timeout" does not mean that the
+-- command's outcome is unknown.
+local ERROR = define("moonclave.error", { __tostring = native.error_text })
+local REJECTION = define("moonclave.rejection", { __tostring = native.error_text })
+define("result of cluster.relay", {})
+
+local cluster = { propose = native.propose, query = native.query, admin = native.admin, log = native.log,
+  http_status = native.http_status }
+
+-- This is a Lua function, so that `return cluster.relay(...)` removes the caller's frame. A C function would keep it.
+-- It is compiled under its own name, which errors then show.
+local RELAY = "local relay = ... return function(a, b, c) a, b = relay(a, b, c) return a, b end"
+cluster.relay = load(RELAY, "=cluster.relay")(native.relay)
+
+for _, name in ipairs { "status", "members", "config" } do
+  cluster[name] = function() return native.report(name) end
+end
+
+local library = native.library
+cluster.session = library "moonclave/api/session.lua"(native.propose_in_session, native.manage, native.means_retry,
+  ERROR)
+library "moonclave/api/live.lua"(cluster, library "moonclave/client/live.lua"(), native.poll, ERROR, REJECTION)
+
+return cluster

@@ -1,0 +1,120 @@
+-- The differences between the states of two machines. Both trees are walked side by side in the order of their keys.
+-- This takes linear time, and memory only for the differences that will be shown.
+--
+-- Items are counted and shown. An item is a value that is not a table, an empty table, or a record: a table of at most
+-- RECORD_MAX plain values, two or more levels below the root. So `items.k1` is one item with all its fields, and so is
+-- each key of a flat `settings`.
+local M = {}
+
+local RECORD_MAX, RECORD_DEPTH = 8, 2
+local SHOWN_MAX = 10
+local ENCODED_MAX = 8192 -- for a larger table only the number of its keys is shown
+
+-- ---- a side: the position of the walk in one table. `count` is nil unless the value there is a table ----
+
+local function advance(side)
+  side.key, side.value, side.count, side.height, side.is_object = side.next()
+  return side
+end
+
+local function begin(machine, pointer) return advance { machine = machine, next = machine:scan(pointer) } end
+
+-- `depth` is the number of keys in the path of the side's value.
+local function is_item(side, depth)
+  local count = side.count or 0
+  return count == 0 or depth >= RECORD_DEPTH and count <= RECORD_MAX and side.height == 1
+end
+
+local function count_items(side, depth)
+  if is_item(side, depth) then return 1 end
+  local count, inner = 0, begin(side.machine, side.value)
+  while inner.key do
+    count = count + count_items(inner, depth + 1)
+    advance(inner)
+  end
+  return count
+end
+
+-- Does the key of `one` come before that of `other`? Integers come before strings, and the end comes last.
+local function precedes(one, other)
+  if not one.key or not other.key then return one.key ~= nil end
+  if type(one.key) ~= type(other.key) then return type(one.key) == "number" end
+  return one.key < other.key
+end
+
+-- Compares as the state's hash does: 2 is not 2.0, and a NaN is equal to itself.
+local function are_equal(old, new)
+  if old.count ~= new.count or math.type(old.value) ~= math.type(new.value) then return false end
+  if old.count then return old.machine:encode(old.value) == new.machine:encode(new.value) end
+  if math.type(old.value) == "float" then return ("d"):pack(old.value) == ("d"):pack(new.value) end
+  return old.value == new.value
+end
+
+-- ---- differences ----
+
+local function show(difference, name, side)
+  if not side.count then
+    difference[name] = side.value
+  elseif side.machine:encode(side.value, ENCODED_MAX) then
+    difference[name] = side.machine:state(side.value)
+  else
+    difference[name .. "_keys"] = side.count
+  end
+end
+
+-- Counts a difference, and returns it if it is among those that are shown.
+local function note(found, path, change, old, new)
+  found[change] = found[change] + (change == "changed" and 1 or count_items(old or new, #path))
+  found.more = #found.first == SHOWN_MAX
+  if found.more then return end
+  local difference = { change = change, path = { table.unpack(path) } }
+  if old then show(difference, "before", old) end
+  if new then show(difference, "after", new) end
+  table.insert(found.first, difference)
+  return difference
+end
+
+local compare_tables
+
+-- Two tables are compared as items only if both are items: one may have just become too large for a record.
+local function compare_values(found, path, old, new)
+  if old.count and new.count and not (is_item(old, #path) and is_item(new, #path)) then
+    -- Clients notice when an object becomes an array, even if its items stay the same.
+    local difference = old.is_object ~= new.is_object and note(found, path, "changed")
+    if difference then difference.becomes = new.is_object and "object" or "array" end
+    compare_tables(found, path, begin(old.machine, old.value), begin(new.machine, new.value))
+  elseif not are_equal(old, new) then
+    note(found, path, "changed", old, new)
+  end
+end
+
+function compare_tables(found, path, old, new)
+  local depth = #path + 1
+  while old.key or new.key do
+    local removed, added = precedes(old, new), precedes(new, old)
+    path[depth] = added and new.key or old.key
+    if removed then
+      note(found, path, "removed", old, nil)
+    elseif added then
+      note(found, path, "added", nil, new)
+    else
+      compare_values(found, path, old, new)
+    end
+    if not added then advance(old) end
+    if not removed then advance(new) end
+  end
+  path[depth] = nil
+end
+
+---Returns `added`, `removed` and `changed`, which are numbers of items; `expiries_before` and `expiries_after`;
+---`first`, a list of { change, path = keys, before, after }; and `more`, if that list is cut. A new or removed table is
+---one element of the list. A large table has `before_keys` or `after_keys` in place of its value. If a table changes
+---its JSON type, the element has only the new type, as `becomes`.
+function M.between(old, new)
+  local found = { added = 0, removed = 0, changed = 0, first = {}, more = false, expiries_before = old:expiries(),
+    expiries_after = new:expiries() }
+  compare_tables(found, {}, begin(old), begin(new))
+  return found
+end
+
+return M
