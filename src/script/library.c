@@ -167,9 +167,8 @@ int library_chunk(lua_State *L)
     return library_push(L, luaL_checkstring(L, 1));
 }
 
-const char *library_error_text(lua_State *L, lua_State *from, lua_CFunction to_text)
+const char *library_error_text(lua_State *L, lua_State *from)
 {
-    lua_pushcfunction(L, to_text);
     lua_xmove(from, L, 1);
     if (lua_pcall(L, 1, 1, 0) == LUA_OK) return lua_tostring(L, -1);
     lua_pop(L, 1);
@@ -188,22 +187,6 @@ void library_open_pure(lua_State *L, bool global)
     }
 }
 
-/* ---- moonclave.library ---- */
-
-static int read_text(lua_State *L)
-{
-    return push_text(L, luaL_checkstring(L, 1));
-}
-
-static int open_module(lua_State *L)
-{
-    static const luaL_Reg functions[] = {{"read", read_text}, {NULL, NULL}};
-    luaL_newlib(L, functions);
-    lua_pushstring(L, library_commit);
-    lua_setfield(L, -2, "commit");
-    return 1;
-}
-
 const char *library_lua_release(void)
 {
     static char release[16]; /* The loaded library may be newer than its headers. */
@@ -213,28 +196,29 @@ const char *library_lua_release(void)
 
 /* ---- commands in Lua ---- */
 
+/* read(file) -> the text of a file of the library, or nothing */
+static int read_text(lua_State *L)
+{
+    return push_text(L, luaL_checkstring(L, 1));
+}
+
 static int run(lua_State *L)
 {
     const struct library_command *command = lua_touserdata(L, 1);
     luaL_openlibs(L);
     library_open(L);
     luaL_getsubtable(L, LUA_REGISTRYINDEX, LUA_PRELOAD_TABLE);
-    lua_pushcfunction(L, open_module);
-    lua_setfield(L, -2, "moonclave.library");
     for (size_t i = 0; i < command->module_count; i++) {
         lua_pushcfunction(L, command->modules[i].open);
         lua_setfield(L, -2, command->modules[i].name);
     }
-    lua_createtable(L, 0, 1);
+    library_push(L, "moonclave/cli/launch.lua");
     lua_pushstring(L, command->program);
-    lua_seti(L, -2, 0);
-    lua_setglobal(L, "arg");
-    lua_getglobal(L, "require");
     lua_pushstring(L, command->module);
-    lua_call(L, 1, 1);
-    lua_getfield(L, -1, "main");
     if (!value_push_bytes(L, command->options)) return luaL_error(L, "the options are not a value");
-    lua_call(L, 1, 2);
+    lua_pushcfunction(L, read_text);
+    lua_pushstring(L, library_commit);
+    lua_call(L, 5, 2);
     return 2;
 }
 

@@ -27,8 +27,8 @@ bool library_find(struct lua_State *L, struct slice bundle, const char *name, st
 /* Pushes a file of this library, such as "moonclave/policy.lua", as a function. false: the file does not exist. */
 bool library_push(struct lua_State *L, const char *file);
 int library_chunk(struct lua_State *L); /* library_push as a Lua function: (file) -> function, or nothing */
-/* Takes the error from the top of `from` and pushes it on L as text, made by `to_text`. */
-const char *library_error_text(struct lua_State *L, struct lua_State *from, int (*to_text)(struct lua_State *L));
+/* Takes the error from the top of `from`, and converts it with the function on top of L, which the text replaces. */
+const char *library_error_text(struct lua_State *L, struct lua_State *from);
 int library_traceback(struct lua_State *L); /* A message handler, which adds a traceback to the error's text. */
 
 /* Appends the contents of any file. false: errno says why. Stops once it has read more than `bytes_max` bytes. */

@@ -1,5 +1,5 @@
 -- Makes moonclave.cluster from the functions of src/script/api/cluster.c. lua/moonclave/meta/cluster.lua documents it.
-local native = ...
+local native, error_text = ...
 local registry = debug.getregistry()
 
 -- The C code finds these metatables by their names (src/script/api/internal.h).
@@ -10,8 +10,8 @@ end
 
 -- The cluster's errors and the app's own have different metatables, because an app's "timeout" does not mean that the
 -- command's outcome is unknown.
-local ERROR = define("moonclave.error", { __tostring = native.error_text })
-local REJECTION = define("moonclave.rejection", { __tostring = native.error_text })
+local ERROR = define("moonclave.error", { __tostring = error_text })
+local REJECTION = define("moonclave.rejection", { __tostring = error_text })
 define("result of cluster.relay", {})
 
 local cluster = { propose = native.propose, query = native.query, admin = native.admin, log = native.log,

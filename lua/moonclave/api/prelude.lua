@@ -11,6 +11,21 @@ local parked = setmetatable({}, { __mode = "k" })
 registry["moonclave.parked"] = parked
 registry["moonclave.request"] = { __name = "moonclave.request", __index = { json = native.json } }
 
+-- ---- errors ----
+
+local tostring, type, metatable_of = tostring, type, debug.getmetatable -- the app may replace these globals
+
+-- Returns a text like "conflict: the key has changed".
+local function error_text(err)
+  local kind = type(err.message)
+  return tostring(err.code) .. ((kind == "string" or kind == "number") and ": " .. err.message or "")
+end
+
+registry["moonclave.to_text"] = function(err)
+  local is_plain = type(err) == "table" and not (metatable_of(err) or {}).__tostring
+  return is_plain and error_text(err) or tostring(err)
+end
+
 -- ---- globals ----
 
 moonclave = { object = native.object, array = native.array, null = native.null, key = native.key, unkey = native.unkey }
@@ -58,8 +73,8 @@ end
 
 -- ---- modules ----
 
-loaded["moonclave.cluster"] = library "moonclave/api/cluster.lua"(native)
-loaded["moonclave.http"] = library "moonclave/api/http.lua"(native.fetch, native.json, native.error_text)
+loaded["moonclave.cluster"] = library "moonclave/api/cluster.lua"(native, error_text)
+loaded["moonclave.http"] = library "moonclave/api/http.lua"(native.fetch, native.json, error_text)
 
 local searchers, compile = package.searchers, load
 

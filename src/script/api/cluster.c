@@ -225,20 +225,6 @@ int cluster_push_failure(lua_State *L, enum error_code code, const char *message
     return 2;
 }
 
-/* Returns a text like "conflict: the key has changed". */
-int cluster_error_text(lua_State *L)
-{
-    lua_settop(L, 1);
-    lua_getfield(L, 1, "code");
-    luaL_tolstring(L, 2, NULL);
-    lua_getfield(L, 1, "message");
-    if (lua_isstring(L, 4))
-        lua_pushfstring(L, "%s: %s", lua_tostring(L, 3), lua_tostring(L, 4));
-    else
-        lua_settop(L, 3);
-    return 1;
-}
-
 /* An app's own error has the status that it names. Otherwise its code means 409, unless it is the name of one of the
  * cluster's errors that blame the request: "not_found" is 404. */
 int cluster_error_status(lua_State *L, int index)
@@ -330,8 +316,8 @@ static int poll_live(lua_State *L)
 void cluster_add_functions(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"http_status", http_status}, {"error_text", cluster_error_text}, {"log", write_log},  {"report", get_report},
-        {"manage", manage},           {"means_retry", means_retry},       {"poll", poll_live}, {NULL, NULL},
+        {"http_status", http_status}, {"log", write_log},  {"report", get_report}, {"manage", manage},
+        {"means_retry", means_retry}, {"poll", poll_live}, {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);
     for (const struct verb *verb = verbs; verb < verbs + sizeof verbs / sizeof *verbs; verb++) {

@@ -20,7 +20,8 @@
 #define VM_INTERRUPTED     "interrupted: it computed for more than %d ms without waiting"
 
 /* Keys in the registry. lua/moonclave/api/prelude.lua and cluster.lua set their values. */
-#define PARKED              "moonclave.parked" /* maps parked threads to their exchanges */
+#define PARKED              "moonclave.parked"  /* maps parked threads to their exchanges */
+#define TO_TEXT             "moonclave.to_text" /* converts any value that a script may raise to text */
 #define REQUEST_METATABLE   "moonclave.request"
 #define RESULT_METATABLE    "result of cluster.relay" /* of a userdata that holds one msgpack value */
 #define ERROR_METATABLE     "moonclave.error"
@@ -65,7 +66,7 @@ struct vm {
     struct routes routes;
     struct routes tasks;  /* each has only a pattern, "task NAME", and a handler */
     struct buffer bundle; /* where require looks first */
-    struct buffer access; /* {"commands": {NAME: ROLE}, "public": boolean}, from api/load.lua */
+    struct buffer access; /* {"commands": {NAME: ROLE}, "public": boolean, "routes": ...}, from api/load.lua */
     int stop, on_event;   /* references to the api's functions; LUA_REFNIL: it has none */
     int turn;             /* a reference to the function that runs the callbacks of luv */
     size_t exchanges;     /* handlers under way */
@@ -204,6 +205,5 @@ int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays);
 /* Pushes nil and one of the cluster's errors, and returns 2. A null message stands for the code's help text. */
 int cluster_push_failure(lua_State *L, enum error_code code, const char *message);
 int cluster_error_status(lua_State *L, int index); /* Returns the HTTP status for an error. */
-int cluster_error_text(lua_State *L);              /* The __tostring of an error table. */
 
 #endif

@@ -133,17 +133,10 @@ int vm_wait(lua_State *L)
 
 /* ---- errors as text ---- */
 
-/* Converts any value that a script may raise to text. It also serves as a message handler. */
-static int to_text(lua_State *L)
-{
-    if (lua_istable(L, 1) && !luaL_getmetafield(L, 1, "__tostring")) return cluster_error_text(L);
-    luaL_tolstring(L, 1, NULL);
-    return 1;
-}
-
 const char *vm_error_text(struct vm *vm, lua_State *from)
 {
-    return library_error_text(vm->L, from, to_text);
+    lua_getfield(vm->L, LUA_REGISTRYINDEX, TO_TEXT);
+    return library_error_text(vm->L, from);
 }
 
 /* ---- what the Lua files of this VM call (lua/moonclave/api) ---- */
@@ -216,8 +209,9 @@ struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, str
     buffer_append_slice(&vm->bundle, bundle);
     lua_State *L = vm->L = lua_newstate(heap_allocate, &vm->heap);
     *(struct vm **)lua_getextraspace(L) = vm;
-    lua_pushcfunction(L, to_text);
     open_libraries(L);
+    lua_getfield(L, LUA_REGISTRYINDEX, TO_TEXT);
+    lua_insert(L, 1);
     lua_sethook(L, check_budget, LUA_MASKCOUNT, HOOK_STEPS);
     value_push_bytes(L, config);
     value_push_bytes(L, names);
@@ -240,7 +234,7 @@ void vm_call(struct vm *vm, const char *name, int function, struct slice argumen
 {
     lua_State *L = vm->L;
     if (function == LUA_REFNIL) return;
-    lua_pushcfunction(L, to_text);
+    lua_getfield(L, LUA_REGISTRYINDEX, TO_TEXT);
     lua_rawgeti(L, LUA_REGISTRYINDEX, function);
     value_push_bytes(L, argument);
     vm_enter(vm, budget_ms);

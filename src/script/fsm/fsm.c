@@ -22,29 +22,24 @@
 
 /* ---- ctx: one object for all commands, which reads the entry being applied ---- */
 
+static int push_of_entry(lua_State *L, uint64_t value)
+{
+    if (state_reading) state_read_anything(); /* The value changes with each entry. */
+    lua_pushinteger(L, (lua_Integer)value);
+    return 1;
+}
+
 static int context_index(lua_State *L)
 {
-    static const struct {
-        const char *name;
-        size_t offset;
-        bool is_fence;
-    } fields[] = {
-        {"index", offsetof(struct machine_entry, index), true},
-        {"term", offsetof(struct machine_entry, term), true},
-        {"time", offsetof(struct machine_entry, time_ms), false},
-        {"session", offsetof(struct machine_entry, session), false},
-    };
+    const struct machine_entry *entry = &fsm_of(L)->entry;
     const char *name = lua_type(L, 2) == LUA_TSTRING ? lua_tostring(L, 2) : "";
-    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
-        if (fields[i].name[0] != name[0] || strcmp(fields[i].name, name) != 0) continue;
-        if (fields[i].offset == offsetof(struct machine_entry, time_ms)) fsm_of(L)->saw_time = true;
-        if (state_reading) state_read_anything();
-        uint64_t value;
-        memcpy(&value, (const char *)&fsm_of(L)->entry + fields[i].offset, sizeof value);
-        if (fields[i].is_fence) value += fsm_of(L)->entry.fence_offset;
-        lua_pushinteger(L, (lua_Integer)value);
-        return 1;
+    if (strcmp(name, "index") == 0) return push_of_entry(L, entry->index + entry->fence_offset);
+    if (strcmp(name, "time") == 0) {
+        fsm_of(L)->saw_time = true;
+        return push_of_entry(L, entry->time_ms);
     }
+    if (strcmp(name, "term") == 0) return push_of_entry(L, entry->term + entry->fence_offset);
+    if (strcmp(name, "session") == 0) return push_of_entry(L, entry->session);
     if (strcmp(name, "denied") == 0) return fsm_push_denied(L);
     if (strcmp(name, "publish") == 0) {
         lua_pushcfunction(L, fsm_publish);

@@ -20,7 +20,6 @@
 #define TEXT_BYTES_MAX  1048576
 #define CACHED_MAX      512
 #define CACHE_BYTES_MAX 16777216
-#define DUMP_GROWTH_MAX 2 /* the block of a long constant is at most so many times as large as the dump */
 
 /* ---- the text ---- */
 
@@ -242,8 +241,8 @@ bool lua51_load(lua_State *L, struct slice text, const char *name, bool shared)
     const struct budget *budget = budget_of(L);
     struct compiled *compiled = find_or_compile(L, text, name);
     lua_Integer slot = compiled - ((struct cache *)lua_touserdata(L, at))->all + 1;
-    shared =
-        shared && compiled->command != budget->commands && compiled->dump.size * DUMP_GROWTH_MAX <= budget->block_max;
+    shared = shared && compiled->command != budget->commands &&
+             compiled->dump.size * BYTECODE_GROWTH_MAX <= budget->block_max;
     if (shared) compiled->command = budget->commands;
     lua_getiuservalue(L, at, 1);
     if (!compiled->valid) {
