@@ -1,9 +1,9 @@
 -- Adapts Lua for the console (src/script/console), which runs this in each new Lua state.
 -- luacheck: globals dofile loadfile collectgarbage warn os load print next type status members null
 -- luacheck: read globals count
-local write, report, null_value, handle, is_handle, name_of, next_in = ...
+local write, report, null_value, handle, name_of, next_in = ...
 local error, select, tostring, load_any, next_plain, type_plain = error, select, tostring, load, next, type
-local count_keys = count
+local count_keys, getmetatable = count, getmetatable
 
 dofile, loadfile, collectgarbage, warn = nil, nil, nil, nil
 os = { time = os.time, clock = os.clock, date = os.date, difftime = os.difftime }
@@ -28,6 +28,8 @@ end
 -- ---- handles to the tables of the state: this is their metatable ----
 
 handle.__metatable = "state"
+
+local function is_handle(value) return type_plain(value) == "userdata" and getmetatable(value) == "state" end
 
 function handle:__newindex()
   error(name_of(self) .. " cannot be written here: only commands of the app change the state", 2)

@@ -75,6 +75,11 @@ local function page_of(options)
   return type(options.trace) == "string" and options.trace:find "%.html$" and options.trace or nil
 end
 
+local function bundle_of(path)
+  local bundle, _, problem = require "moonclave.fsm".bundle(path)
+  return bundle or error(problem, 0)
+end
+
 local function run_app(options)
   local app = assert(require("moonclave.sim.app").load(options.app))
   if options.deploy then app = assert(app:followed_by(options.deploy)) end
@@ -131,7 +136,7 @@ function M.run(options)
     late = options.late,
     divergence = options.divergence,
     deploys = options.deploys,
-    app = options.app,
+    bundle = options.app and bundle_of(options.app),
     trace = not page and options.trace or nil,
   }, { record = options.record or page, record_rows = options.record_rows })
   if page then require("moonclave.sim.page").write(page, result, { replay = M.replay_command(options) }) end

@@ -229,7 +229,7 @@ static int upgrade(lua_State *L)
     return 2;
 }
 
-/* ---- its state ---- */
+/* ---- reading the replica's state ---- */
 
 static struct state_key check_key(lua_State *L, int at)
 {

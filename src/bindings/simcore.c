@@ -9,16 +9,15 @@
  *   moments() -> kinds, types   Describes what the option `moment` gets (sim/moments.c).
  *   pack(value) -> bytes; unpack(bytes) -> value; json(value) -> text
  *
- * The options are those of struct sim_options, under the names in sim/options.c. The app is `app`, a path, or `bundle`,
- * its bytes. If `trace` is true, the result has the lines of the trace. If it is a path, they are written there at
- * once, and so survive an assert. The options may have these functions, whose errors `run` and `advance` raise:
+ * The options are those of struct sim_options, under the names in sim/options.c. `bundle` has the bytes of the app.
+ * If `trace` is true, the result has the lines of the trace. If it is a path, they are written there at once, and so
+ * survive an assert. The options may have these functions, whose errors `run` and `advance` raise:
  *
  *   next(client, random) -> nil, or kind, name, arguments, consistency, timeout_ms
  *   state(index, state) -> true, or false and why
  *   ended(operation), applied(number, index, time), deployed(time, index)
  *   struck(number, kind, time, what), moment(time, step, kind, ...)
  */
-#include "base/memory.h"
 #include "bindings/modules.h"
 #include "bindings/sim/simulation.h"
 #include "protocol/http/json.h"
@@ -110,9 +109,6 @@ static void close_simulation(struct simulation *self, struct sim_result *result)
     self->sim = NULL;
     if (self->file) fclose(self->file);
     self->file = NULL;
-    memory_free(self->faults);
-    memory_free(self->asks);
-    self->faults = self->asks = NULL;
     buffer_deinit(&self->ask);
 }
 

@@ -26,17 +26,10 @@ struct files {
     struct bundle_source *list;
     size_t count, capacity;
     size_t bytes;
+    size_t root_size; /* The length of the path of the app's folder, with its slash. */
 };
 
 /* ---- the folder ---- */
-
-static char *join(const char *folder, const char *name)
-{
-    struct buffer path = {0};
-    buffer_append_format(&path, "%s%s%s", folder, *folder ? "/" : "", name);
-    buffer_append_byte(&path, 0);
-    return (char *)path.data;
-}
 
 static bool is_lua(const char *name)
 {
@@ -67,15 +60,14 @@ static enum error_code read_file(const char *path, const char *relative, struct 
     return ERROR_OK;
 }
 
-/* Reads a file, or a folder with everything in it. `relative` is the path within the app. */
-static enum error_code read_path(const char *path, const char *relative, int depth, struct files *files,
-                                 struct error *error)
+/* Reads a file, or a folder with everything in it.  */
+static enum error_code read_path(const char *path, int depth, struct files *files, struct error *error)
 {
     struct stat info;
     if (stat(path, &info) != 0) return error_set(error, ERROR_IO, "cannot read %s: %s", path, strerror(errno));
     if (!S_ISDIR(info.st_mode)) {
         bool wanted = depth == 0 || (S_ISREG(info.st_mode) && is_lua(path));
-        return wanted ? read_file(path, relative, files, error) : ERROR_OK;
+        return wanted ? read_file(path, depth == 0 ? MAIN_FILE : path + files->root_size, files, error) : ERROR_OK;
     }
     if (depth > FOLDERS_DEEP_MAX)
         return error_set(error, ERROR_SCRIPT, "%s: more than %d levels of folders", path, FOLDERS_DEEP_MAX);
@@ -84,10 +76,9 @@ static enum error_code read_path(const char *path, const char *relative, int dep
     enum error_code code = ERROR_OK;
     for (struct dirent *entry; !code && (entry = readdir(folder)) != NULL;) {
         if (is_ignored(entry->d_name, depth)) continue;
-        char *inner = join(path, entry->d_name), *name = join(relative, entry->d_name);
-        code = read_path(inner, name, depth + 1, files, error);
-        memory_free(inner);
-        memory_free(name);
+        char inner[PATH_MAX + NAME_MAX + 2]; /* stat has refused a path above PATH_MAX */
+        snprintf(inner, sizeof inner, "%s/%s", path, entry->d_name);
+        code = read_path(inner, depth + 1, files, error);
     }
     closedir(folder);
     return code;
@@ -117,8 +108,8 @@ enum error_code bundle_read(const char *path, struct buffer *out, struct error *
         }
         path = single;
     }
-    struct files files = {0};
-    enum error_code code = read_path(path, S_ISDIR(info.st_mode) ? "" : MAIN_FILE, 0, &files, error);
+    struct files files = {.root_size = strlen(path) + 1};
+    enum error_code code = read_path(path, 0, &files, error);
     bool has_main = false;
     for (size_t i = 0; i < files.count; i++) has_main |= strcmp(files.list[i].path, MAIN_FILE) == 0;
     if (!code && !has_main)

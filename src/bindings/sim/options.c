@@ -1,9 +1,7 @@
 /*
  * Reads the options of a simulation from a Lua table, and calls the functions among them for the simulator.
  */
-#include "base/memory.h"
 #include "bindings/sim/simulation.h"
-#include "script/bundle.h"
 #include "script/values.h"
 #include "sim/extension.h"
 
@@ -172,21 +170,17 @@ static void on_trace(void *context, const char *line)
 
 /* ---- options ---- */
 
-/* Copies a list of numbers from the options. The caller owns the copy. */
-static uint32_t *copy_numbers(lua_State *L, int table, const char *name, size_t *count)
+/* Copies a list of numbers from the options to a user value of the simulation. Returns null if there is no list. */
+static const uint32_t *copy_numbers(lua_State *L, const char *name, int user_value, size_t *count)
 {
-    uint32_t *numbers = NULL;
-    *count = 0;
-    if (lua_getfield(L, table, name) == LUA_TTABLE) {
-        *count = (size_t)luaL_len(L, -1);
-        numbers = memory_zero(*count + 1, sizeof *numbers);
-        for (size_t i = 0; i < *count; i++) {
-            lua_geti(L, -1, (lua_Integer)i + 1);
-            numbers[i] = (uint32_t)lua_tointeger(L, -1);
-            lua_pop(L, 1);
-        }
+    if (lua_getfield(L, 2, name) != LUA_TTABLE) return NULL;
+    *count = (size_t)luaL_len(L, -1);
+    uint32_t *numbers = lua_newuserdatauv(L, *count * sizeof *numbers, 0);
+    lua_setiuservalue(L, 1, user_value);
+    for (size_t i = 0; i < *count; i++, lua_pop(L, 1)) {
+        lua_geti(L, -1, (lua_Integer)i + 1);
+        numbers[i] = (uint32_t)lua_tointeger(L, -1);
     }
-    lua_pop(L, 1);
     return numbers;
 }
 
@@ -212,7 +206,7 @@ static void read_workload(lua_State *L, struct simulation *self)
     self->options.workload = &self->workload;
 }
 
-static void read_numbers(lua_State *L, struct sim_options *options)
+static void read_plain_options(lua_State *L, struct sim_options *options)
 {
 #define AT(member) FIELD_PLAIN(struct sim_options, member)
     static const struct field fields[] = {
@@ -233,6 +227,7 @@ static void read_numbers(lua_State *L, struct sim_options *options)
         {"calm", AT(trim.calm)},
         {"only_faults", AT(trim.only_faults)},
         {"only_asks", AT(trim.only_asks)},
+        {"bundle", AT(bundle)},
         {"next_bundle", AT(next)},
         {0},
     };
@@ -247,50 +242,21 @@ static void read_numbers(lua_State *L, struct sim_options *options)
     while (options->policy < 3 && strcmp(field_text(L, 2, "policy"), policies[options->policy]) != 0) options->policy++;
 }
 
-/* Reads the app's bundle, which is given as bytes or as a path. */
-static void read_app(lua_State *L, struct simulation *self)
-{
-    struct slice bundle = field_slice(L, 2, "bundle");
-    const char *app = field_text(L, 2, "app");
-    if (bundle.size > 0) {
-        push_slice(L, bundle);
-    } else if (app[0]) {
-        struct buffer bytes = {0};
-        struct error error;
-        if (bundle_read(app, &bytes, &error) != ERROR_OK) {
-            buffer_deinit(&bytes);
-            luaL_error(L, "%s", error.text);
-        }
-        push_buffer(L, &bytes);
-    } else {
-        return;
-    }
-    self->options.bundle = check_slice(L, -1);
-    lua_setiuservalue(L, 1, USER_BUNDLE);
-}
-
 static void read_trace(lua_State *L, struct simulation *self)
 {
-    lua_getfield(L, 2, "trace");
-    if (lua_toboolean(L, -1)) {
-        const char *path = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : NULL;
-        if (path && !(self->file = fopen(path, "w"))) luaL_error(L, "cannot write the trace to %s", path);
-        self->options.trace = on_trace;
-    }
-    lua_pop(L, 1);
+    const char *path = lua_getfield(L, 2, "trace") == LUA_TSTRING ? lua_tostring(L, -1) : NULL;
+    if (path && !(self->file = fopen(path, "w"))) luaL_error(L, "cannot write the trace to %s", path);
+    if (lua_toboolean(L, -1)) self->options.trace = on_trace;
 }
 
 void simulation_read_options(lua_State *L, struct simulation *self)
 {
     struct sim_options *options = &self->options;
-    read_numbers(L, options);
-    read_app(L, self);
+    read_plain_options(L, options);
     options->context = self;
     if (has_field(L, 2, "deployed")) options->deployed = on_deployed;
-    self->faults = copy_numbers(L, 2, "faults", &options->trim.fault_count);
-    self->asks = copy_numbers(L, 2, "asks", &options->trim.ask_count);
-    options->trim.faults = self->faults;
-    options->trim.asks = self->asks;
+    options->trim.faults = copy_numbers(L, "faults", USER_FAULTS, &options->trim.fault_count);
+    options->trim.asks = copy_numbers(L, "asks", USER_ASKS, &options->trim.ask_count);
     read_workload(L, self);
     if (options->divergence && !sim_extension) luaL_error(L, "divergence is only for Moonclave's own specs");
     if (!options->workload && !sim_extension) luaL_error(L, "an app is missing: app = \"examples/kv\"");

@@ -1,7 +1,7 @@
 /*
  * A simulated cluster as a Lua object, shared by simcore.c and the files of this folder. The object's user values hold
- * the options table, whose functions the simulator calls, and the app's bundle. So an unused simulation is collected
- * even if its functions refer to it.
+ * the options table, whose bundles the simulator borrows and whose functions it calls. So an unused simulation is
+ * collected even if its functions refer to it.
  *
  * Callbacks run inside the object's methods, which keep the object at stack index 1. An error in a callback must not
  * jump through the simulator. It is caught, the simulation goes on without further callbacks, and the method raises the
@@ -15,7 +15,7 @@
 
 #define SIMULATION "moonclave.simcore.simulation"
 
-enum { USER_OPTIONS = 1, USER_BUNDLE, USER_FAILURE, USER_VALUES = USER_FAILURE };
+enum { USER_OPTIONS = 1, USER_FAULTS, USER_ASKS, USER_FAILURE, USER_VALUES = USER_FAILURE };
 
 struct simulation {
     struct sim *sim; /* null: finished */
@@ -23,14 +23,14 @@ struct simulation {
     bool failed;     /* a callback has raised an error: USER_FAILURE */
     struct sim_options options;
     struct sim_workload workload;
-    uint32_t *faults, *asks; /* owned */
-    struct buffer ask;       /* the body being asked */
-    struct buffer lines;     /* of the trace */
-    FILE *file;              /* of the trace, instead of `lines` */
+    struct buffer ask;   /* the body being asked */
+    struct buffer lines; /* of the trace */
+    FILE *file;          /* of the trace, instead of `lines` */
 };
 
 /* ---- options.c ---- */
-/* Reads the options at stack index 2 into the simulation at index 1, and installs the callbacks. */
+/* Reads the options at stack index 2 into the simulation at index 1, and installs the callbacks. Leaves
+ * values on the stack. */
 void simulation_read_options(lua_State *L, struct simulation *self);
 /* Reads kind, name, arguments [, consistency [, timeout_ms]] from index `at` on. The request's body is in `body`. */
 void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask);

@@ -17,6 +17,7 @@
 #include "base/types/request.h"
 
 struct api;
+struct fsm;
 
 struct api_ports {
     void *context;
@@ -107,7 +108,8 @@ uint32_t outline_denied(const struct outline *outline, enum role role, struct bu
 enum role outline_access_max(const struct outline *outline); /* Returns the highest role in api.access, or UNSET. */
 bool outline_is_public(const struct outline *outline);       /* Do the handlers decide who may call them? */
 bool outline_hears_events(const struct outline *outline);    /* Does the app have api.on_event? */
-/* Appends the roles and the routes as lua/moonclave/api/load.lua describes them, or nil. */
-void outline_report(const struct outline *outline, struct buffer *out);
+/* Appends the OpenAPI description of an app as one msgpack value. SCRIPT: nothing is appended. */
+enum error_code openapi_write(struct fsm *fsm, struct slice bundle, const struct outline *outline, struct buffer *out,
+                              struct error *error);
 
 #endif

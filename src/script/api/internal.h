@@ -173,6 +173,9 @@ void routes_add(struct routes *routes, const char *pattern, int handler);
 const struct route *routes_match(const struct routes *routes, struct slice method, struct slice path, size_t literals,
                                  struct slice params[ROUTE_SEGMENTS_MAX], bool *path_known);
 
+/* Appends the roles and the routes as lua/moonclave/api/load.lua describes them, or nil. */
+void outline_report(const struct outline *outline, struct buffer *out);
+
 /* ---- retries.c ---- */
 /* `retries` must be zero. Fails with BAD_REQUEST if the request's Idempotency-Key is not valid. */
 enum error_code retries_init(struct retries *retries, const struct http_request *request, struct error *error);

@@ -197,8 +197,7 @@ static enum error_code push_query(lua_State *L, struct slice query)
     struct buffer *decoded = &vm_of(L)->api->scratch;
     buffer_clear(decoded);
     if (uri_query_to_value(query, decoded)) return ERROR_BAD_REQUEST;
-    struct mp_reader reader = mp_reader_of(buffer_slice(decoded));
-    return value_push(L, &reader) ? ERROR_OK : ERROR_INTERNAL;
+    return value_push_bytes(L, buffer_slice(decoded)) ? ERROR_OK : ERROR_INTERNAL;
 }
 
 /* Joins the values of equal names: RFC 9110, section 5.3. */

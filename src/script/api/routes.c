@@ -215,11 +215,7 @@ uint32_t outline_denied(const struct outline *outline, enum role role, struct bu
 
 bool outline_is_public(const struct outline *outline)
 {
-    struct slice value = {0};
-    bool public = false;
-    if (outline == NULL || !mp_map_get(buffer_slice(&outline->access), "public", &value)) return false;
-    struct mp_reader reader = mp_reader_of(value);
-    return mp_read_boolean(&reader, &public) && public;
+    return outline != NULL && mp_is_true(buffer_slice(&outline->access), "public");
 }
 
 void outline_report(const struct outline *outline, struct buffer *out)

@@ -75,7 +75,7 @@ static void check_budget(lua_State *L, lua_Debug *where)
  * no memory of the tree alive, and never shows old data.
  */
 
-static bool console_is_handle(lua_State *L, int at)
+static bool is_handle(lua_State *L, int at)
 {
     return luaL_testudata(L, at, HANDLE) != NULL;
 }
@@ -95,7 +95,7 @@ static const char *push_name(lua_State *L, struct slice path)
 }
 
 /* Returns the table of a handle. Raises if it no longer exists. */
-static const struct state_table *console_table(lua_State *L, int at)
+static const struct state_table *table_of(lua_State *L, int at)
 {
     const struct console_ports *ports = &console_of(L)->ports;
     const struct state *state = ports->state(ports->context);
@@ -125,7 +125,7 @@ static void push_value(lua_State *L, struct state_key key, struct state_value va
 
 static int handle_index(lua_State *L)
 {
-    const struct state_table *table = console_table(L, 1);
+    const struct state_table *table = table_of(L, 1);
     struct state_key key;
     if (!tree_to_key(L, 2, &key)) return 0;
     push_value(L, key, state_get(table, key));
@@ -134,14 +134,13 @@ static int handle_index(lua_State *L)
 
 static int handle_length(lua_State *L)
 {
-    lua_pushinteger(L, state_length(console_table(L, 1)));
+    lua_pushinteger(L, state_length(table_of(L, 1)));
     return 1;
 }
 
 static int handle_equal(lua_State *L)
 {
-    lua_pushboolean(L,
-                    console_is_handle(L, 1) && console_is_handle(L, 2) && console_table(L, 1) == console_table(L, 2));
+    lua_pushboolean(L, is_handle(L, 1) && is_handle(L, 2) && table_of(L, 1) == table_of(L, 2));
     return 1;
 }
 
@@ -149,7 +148,7 @@ static int handle_equal(lua_State *L)
  * Each step searches again, because the state may have changed. */
 static int push_next(lua_State *L, struct state_range range)
 {
-    const struct state_table *table = console_table(L, 1);
+    const struct state_table *table = table_of(L, 1);
     struct state_key key, previous;
     struct state_value value;
     bool has_last = tree_to_key(L, -1, &previous);
@@ -166,12 +165,6 @@ static int handle_next(lua_State *L)
 {
     lua_settop(L, 2);
     return push_next(L, (struct state_range){0});
-}
-
-static int is_handle(lua_State *L)
-{
-    lua_pushboolean(L, console_is_handle(L, 1));
-    return 1;
 }
 
 static int name_of(lua_State *L)
@@ -209,7 +202,7 @@ static int scan(lua_State *L)
 
 static const struct state_table *ranked_table(lua_State *L, int at)
 {
-    return lua_type(L, at) == LUA_TUSERDATA ? console_table(L, at) : NULL;
+    return lua_type(L, at) == LUA_TUSERDATA ? table_of(L, at) : NULL;
 }
 
 /* Sets the global `state` and the functions of ranges.h. Pushes what lua/moonclave/console.lua needs to complete the
@@ -227,10 +220,9 @@ static int open_state(lua_State *L)
     luaL_setmetatable(L, HANDLE);
     lua_setfield(L, -2, "state");
     lua_pop(L, 1);
-    lua_pushcfunction(L, is_handle);
     lua_pushcfunction(L, name_of);
     lua_pushcfunction(L, handle_next);
-    return 4;
+    return 3;
 }
 
 /* ---- libraries ---- */
@@ -363,12 +355,12 @@ static void write_value(struct result *result, struct state_value value, int dep
     }
 }
 
-/* A value_foreign for handles. */
+/* Writes a handle for value_encode_with, and declines other values. */
 static bool write_foreign(lua_State *L, int at, struct buffer *out, int depth)
 {
     (void)out;
-    if (!console_is_handle(L, at)) return false;
-    write_table(current, console_table(L, at), depth);
+    if (!is_handle(L, at)) return false;
+    write_table(current, table_of(L, at), depth);
     return true;
 }
 
@@ -389,7 +381,7 @@ static int write_as_text(lua_State *L)
         mp_write_text(current->out, "...");
         return 0;
     }
-    if (!shows_itself && (lua_istable(L, 1) || console_is_handle(L, 1))) current->cut = true;
+    if (!shows_itself && (lua_istable(L, 1) || is_handle(L, 1))) current->cut = true;
     bool has_address = lua_isfunction(L, 1) || lua_isthread(L, 1); /* An address is of no use to people. */
     if (has_address)
         lua_pushstring(L, luaL_typename(L, 1));
@@ -399,6 +391,7 @@ static int write_as_text(lua_State *L)
     return 0;
 }
 
+/* Calls `how` with the value on top. Returns false, and removes what it has written, if it raises. */
 static bool attempt(lua_State *L, lua_CFunction how)
 {
     size_t before = current->out->size;

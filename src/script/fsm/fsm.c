@@ -186,8 +186,8 @@ static void encode_refusal(lua_State *L, int at, struct buffer *out)
     fsm_encode_plain(L, lua_gettop(L), out);
 }
 
-/* Gets an error and the call. A raised table with a code or an HTTP status becomes a refusal, like `return nil,
- * err`. */
+/* Runs in protected mode, with an error and the call as its arguments. A raised table with a code or an HTTP status
+ * becomes a refusal, like `return nil, err`. */
 static int refuse_raised(lua_State *L)
 {
     struct fsm_call *call = lua_touserdata(L, 2);

@@ -85,7 +85,7 @@ static struct fsm *check_changing(lua_State *L)
     return fsm_of(L);
 }
 
-/* Gets a value and a buffer. */
+/* Runs in protected mode. Its arguments are a value and the buffer that gets its bytes. */
 static int encode_protected(lua_State *L)
 {
     fsm_encode_plain(L, 1, lua_touserdata(L, 2));

@@ -39,7 +39,7 @@ static int call_protected(lua_State *L, int handler)
     if (handler == 0) budget_forgive_overflow(budget_of(L)); /* the handler of an xpcall could not run */
     budget_rethrow(L, status);
     luaL_checkstack(L, LUA_MINSTACK, NULL);
-    budget_charge(L, status == LUA_OK ? 8 + (uint64_t)lua_gettop(L) : 400); /* to word an error takes microseconds */
+    budget_charge(L, status == LUA_OK ? 8 + (uint64_t)lua_gettop(L) : 400); /* an error's text is slow to make */
     lua_pushboolean(L, status == LUA_OK);
     lua_replace(L, 1);
     return lua_gettop(L);
@@ -81,22 +81,17 @@ static int base_xpcall(lua_State *L)
 
 /* ---- values ---- */
 
-static const char *type_name(lua_State *L)
-{
-    luaL_checkany(L, 1);
-    return luaL_typename(L, 1);
-}
-
 static int base_type(lua_State *L)
 {
-    lua_pushstring(L, type_name(L));
+    luaL_checkany(L, 1);
+    lua_pushstring(L, luaL_typename(L, 1));
     return 1;
 }
 
 /* Never shows an address, which would differ between nodes. */
 static int base_tostring(lua_State *L)
 {
-    const char *name = type_name(L);
+    luaL_checkany(L, 1);
     if (lua51_push_handler(L, 1, "__tostring")) {
         lua_pushvalue(L, 1);
         lua_call(L, 1, 1);
@@ -106,7 +101,7 @@ static int base_tostring(lua_State *L)
     } else if (lua_isboolean(L, 1)) {
         lua_pushstring(L, lua_toboolean(L, 1) ? "true" : "false");
     } else {
-        lua_pushstring(L, lua_islightuserdata(L, 1) ? "userdata: (nil)" : name);
+        lua_pushstring(L, lua_islightuserdata(L, 1) ? "userdata: (nil)" : luaL_typename(L, 1));
     }
     return 1;
 }
@@ -171,7 +166,7 @@ static int base_rawequal(lua_State *L)
     return 1;
 }
 
-/* Reads through a view. */
+/* For a read-only view, rawget reads the table behind it. */
 static int base_rawget(lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TTABLE);

@@ -3,7 +3,7 @@
 #include "base/uri.h"
 #include "protocol/http/http.h"
 #include "protocol/http/json.h"
-#include "script/openapi.h"
+#include "script/api/api.h"
 #include "server/http/connection.h"
 #include "server/operations.h"
 #include "server/options.h"
