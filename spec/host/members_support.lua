@@ -29,7 +29,7 @@ end
 -- What is answered, which may take a while.
 function M.done(w, node, request_id)
   for _ = 1, 100 do
-    if node:told(request_id) then return node:told(request_id) end
+    if node:reply_to(request_id) then return node:reply_to(request_id) end
     w:advance(50)
   end
   error("no answer", 2)

@@ -207,8 +207,8 @@ local function ports_of(node)
     send_state_note = function(to, note) packet("state_note", to, { note = note }) end,
     peers = function(peers)
       node.peers = peers
-      node.peers_told = node.peers_told + 1
-      node.says_hello_again = node.peers_told > 1
+      node.peers_updates = node.peers_updates + 1
+      node.says_hello_again = node.peers_updates > 1
     end,
     applying = function(index)
       local page = node.page
@@ -256,7 +256,7 @@ function Node:start(overrides)
   self.jobs = files.open(self.disk)
   self.reply_order, self.events = {}, {}
   self.heard, self.stopped, self.fatal, self.timer, self.views = {}, 0, nil, 0, {}
-  self.peers, self.peers_told, self.says_hello_again = {}, 0, false
+  self.peers, self.peers_updates, self.says_hello_again = {}, 0, false
   self.role, self.term, self.leader = nil, nil, nil
   local crash_index, crashes = count_crashes(self.page)
   self.host = host.new {
@@ -426,7 +426,7 @@ function Node:admin(action, arguments, options)
 end
 
 -- What was answered, as a value: code, body.
-function Node:told(request_id)
+function Node:reply_to(request_id)
   local reply = self.replies[request_id]
   if not reply then return nil end
   return reply.code, (base.unpack(reply.body))
@@ -446,11 +446,11 @@ function Node:request(body, options)
   return self:answer(request_id)
 end
 
--- Submits an admin request and lets the world settle. Returns what `told` does.
+-- Submits an admin request and lets the world settle. Returns what `reply_to` does.
 function Node:run_admin(action, arguments, options)
   local request_id = self:admin(action, arguments, options)
   self.world:settle()
-  return self:told(request_id)
+  return self:reply_to(request_id)
 end
 
 function Node:logged(pattern)
@@ -460,7 +460,7 @@ function Node:logged(pattern)
 end
 
 -- The events of one type, their data only.
-function Node:told_of(kind)
+function Node:events_of(kind)
   local found = {}
   for _, event in ipairs(self.events) do if event.type == kind then found[#found + 1] = event.data end end
   return found

@@ -436,15 +436,15 @@ end)
 describe("the owner", function()
   it("is told the role at the start, and every change of role or term", function()
     local uninitialized = Cluster.new { ids = { "x" }, members = false }
-    local role = uninitialized.x.role_told
+    local role = uninitialized.x.last_role
     assert.same({ "follower", 0, "" }, { role.role, role.term, role.leader })
     local c = played()
     c:timeout "a"
-    assert.same({ "pre-candidate", 0 }, { c.a.role_told.role, c.a.role_told.term })
+    assert.same({ "pre-candidate", 0 }, { c.a.last_role.role, c.a.last_role.term })
     c.a:receive { type = "vote", from = "b", term = 7, pre = true, granted = false }
-    assert.same({ "follower", 7 }, { c.a.role_told.role, c.a.role_told.term })
+    assert.same({ "follower", 7 }, { c.a.last_role.role, c.a.last_role.term })
     c.a:receive { type = "vote", from = "b", term = 9, pre = true, granted = false }
-    assert.same({ "follower", 9 }, { c.a.role_told.role, c.a.role_told.term })
+    assert.same({ "follower", 9 }, { c.a.last_role.role, c.a.last_role.term })
   end)
 
   it("gets nothing to do from a configuration of a newer program", function()

@@ -26,7 +26,7 @@ describe("an election", function()
       assert(leader, size .. " servers elect nobody")
       for _, server in ipairs(c.servers) do
         assert.equal(leader.id, server:status().leader)
-        assert.equal(leader.id, server.role_told.leader)
+        assert.equal(leader.id, server.last_role.leader)
         assert.equal(leader:status().last_index, server.applied)
       end
       c:close()

@@ -20,7 +20,7 @@ local once = {
   { "refusal_for_all", "host/retry", "is unknown where its session is gone" },
   { "fence_ignored", "host/retry", "is refused after a stale leader" },
   { "fence_any_term", "host/retry", "is refused by a node that leads again" },
-  { "settings_not_told", "host/settings", "change by an entry of these bytes" },
+  { "settings_not_passed_on", "host/settings", "change by an entry of these bytes" },
   { "settings_not_kept", "host/settings", "survive a restart" },
   { "settings_checked_once", "host/settings", "that were sound one by one" },
   { "clock_of_leader", "host/clock", "is not what the clock of a new leader shows" },

@@ -10,7 +10,7 @@ describe("a transfer of leadership", function()
     assert.equal("ok", (c.a:transfer "c"))
     c:settle()
     assert.same({ "follower", "leader", 2 }, { c.a:role(), c.c:role(), c.c:status().term })
-    assert.same({ "c", "" }, { c.a.role_told.leader, c.a:status().transfer_target })
+    assert.same({ "c", "" }, { c.a.last_role.leader, c.a:status().transfer_target })
     assert.is_nil(c.a.transfer_failed)
   end)
 

@@ -48,7 +48,7 @@ local RULE_ONLY = {
   policy_believed = "what nobody can commit is undone by the next leader, or those who were not heard come back",
   full_disk_leads = "it can acknowledge nothing of its own",
   deploy_over_restore = "the backup replaces it all the same, whole",
-  settings_not_told = "the simulator's own machine has no budget to exceed",
+  settings_not_passed_on = "the simulator's own machine has no budget to exceed",
 }
 
 -- Those that the simulated hosts cannot show, and why. Each has its story in spec/raft or spec/host, and
@@ -64,7 +64,7 @@ local unreached = {
   stalled_disk_campaigns = "it takes a transfer to one whose disk stands: an election more",
   clock_jumps = "when clocks are all wrong, and for how long, only the host knows",
   stamped_unheard = "no cluster is down for long enough to notice that its first entries are late",
-  told_too_early = "the majority that is healed in the end can elect by every configuration that may be in a log",
+  demotion_sent_early = "the majority that is healed in the end can elect by every configuration that may be in a log",
   new_voter_missed = "an election more, and those are for operators to bear",
   word_dies_with_term = "a late answer has to tell a voter of a higher term that its leader does not hear of",
 }

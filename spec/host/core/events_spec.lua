@@ -15,7 +15,7 @@ end
 local function turn_at(w, us)
   w.now = us
   w.n1:turn()
-  return #w.n1:told_of "peer_lost"
+  return #w.n1:events_of "peer_lost"
 end
 
 describe("a silent server", function()
@@ -25,7 +25,7 @@ describe("a silent server", function()
     w:isolate "n1" -- and n1's timer does not fire, or it would lead no more
     assert.equal(0, turn_at(w, heard + ELECTION_US))
     assert.equal(2, turn_at(w, heard + 2 * ELECTION_US))
-    assert.same({ { id = "n2", silent_ms = 2000 }, { id = "n3", silent_ms = 2000 } }, w.n1:told_of "peer_lost")
+    assert.same({ { id = "n2", silent_ms = 2000 }, { id = "n3", silent_ms = 2000 } }, w.n1:events_of "peer_lost")
     assert.equal(2, turn_at(w, heard + 3 * ELECTION_US))
     assert.equal(1, w.n1:logged "warn has lost n2 after 2000 ms of silence")
   end)
@@ -47,11 +47,11 @@ describe("a silent server", function()
     for round = 1, 2 do
       w:isolate "n3"
       w:advance(2500)
-      assert.same({ round, round - 1 }, { #w.n1:told_of "peer_lost", #w.n1:told_of "peer_regained" })
+      assert.same({ round, round - 1 }, { #w.n1:events_of "peer_lost", #w.n1:events_of "peer_regained" })
       w:heal "n3"
       w:advance(1000)
-      assert.same({ round, round }, { #w.n1:told_of "peer_lost", #w.n1:told_of "peer_regained" })
-      local again = w.n1:told_of "peer_regained" [round]
+      assert.same({ round, round }, { #w.n1:events_of "peer_lost", #w.n1:events_of "peer_regained" })
+      local again = w.n1:events_of "peer_regained" [round]
       assert.equal("n3", again.id)
       assert.is_true(again.silent_ms >= 2500 and again.silent_ms <= 2700, again.silent_ms)
       w:advance(1000)
@@ -67,7 +67,7 @@ describe("a silent server", function()
     w:isolate "n3"
     assert.equal("ok", (w.n1:run_admin("remove", { id = "n3" })))
     w:advance(5000)
-    assert.same({}, w.n1:told_of "peer_lost")
+    assert.same({}, w.n1:events_of "peer_lost")
   end)
 
   it("is not looked for by a leader that stops and has left its core alone", function()
@@ -228,7 +228,7 @@ describe("events", function()
     w.n1:admin("demote", { id = "n2", force = true })
     w:advance(500)
     for _, node in ipairs(w.nodes) do
-      local told = node:told_of "configuration"
+      local told = node:events_of "configuration"
       assert.same({ { "n2" }, { "n1", "n3" } }, { told[#told].learners, told[#told].voters })
       assert.equal(node.host:status().configuration_index, told[#told].index)
     end
@@ -251,8 +251,8 @@ describe("events", function()
     local status = w.n1.host:status().snapshot
     local whole = { index = status.index, size = status.size }
     assert.is_true(status.size > 0)
-    assert.same({ { whole }, { whole }, { { index = status.index } } }, { w.n1:told_of "snapshot_taken",
-      w.n3:told_of "snapshot_installing", w.n3:told_of "snapshot_installed" })
+    assert.same({ { whole }, { whole }, { { index = status.index } } }, { w.n1:events_of "snapshot_taken",
+      w.n3:events_of "snapshot_installing", w.n3:events_of "snapshot_installed" })
   end)
 
   it("of a role, a term and a leader come with each of them, and not without", function()
@@ -265,8 +265,8 @@ describe("events", function()
     w:advance(150)
     assert.equal("n2", w.n3.leader)
     assert.same({ { leader = "n2", role = "follower", term = w.n2.term } },
-      { table.unpack(w.n3:told_of "leader", #w.n3:told_of "leader") })
-    assert.equal(1, #w.n3:told_of "term")
-    assert.same({}, w.n3:told_of "role")
+      { table.unpack(w.n3:events_of "leader", #w.n3:events_of "leader") })
+    assert.equal(1, #w.n3:events_of "term")
+    assert.same({}, w.n3:events_of "role")
   end)
 end)

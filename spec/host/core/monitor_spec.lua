@@ -78,7 +78,7 @@ describe("a leader whose disk does not answer", function()
     assert.is_false(w.n1.host:is_leader())
     local leader = w.n2.host:is_leader() and w.n2 or w.n3
     assert.is_true(leader.host:is_leader())
-    assert.same({ { reason = "slow_disk" } }, w.n1:told_of "transfer")
+    assert.same({ { reason = "slow_disk" } }, w.n1:events_of "transfer")
     assert.equal(1, w.n1:counters().transfers)
     assert.equal(1, w.n1:logged "warn the disk has not responded for 1%d%d%d ms: transferring leadership")
     assert.equal(1, #leader.machine.commands) -- the entry was sent beside the stalled write
@@ -122,18 +122,18 @@ describe("a leader whose disk does not answer", function()
   it("says within slow_disk_ms that the disk is slow, and later that it is quick again: two events", function()
     local w <close> = stalled()
     w:advance(200)
-    assert.same({}, w.n1:told_of "slow_disk")
+    assert.same({}, w.n1:events_of "slow_disk")
     w:advance(100)
-    local slow = w.n1:told_of "slow_disk"
+    local slow = w.n1:events_of "slow_disk"
     assert.equal(1, #slow)
     assert.is_true(slow[1].slow)
     assert.equal(1, slow[1].count)
     w:advance(100)
     w.n1.held = nil
     w:advance(9000)
-    assert.equal(1, #w.n1:told_of "slow_disk")
+    assert.equal(1, #w.n1:events_of "slow_disk")
     w:advance(3000)
-    slow = w.n1:told_of "slow_disk"
+    slow = w.n1:events_of "slow_disk"
     assert.equal(2, #slow)
     assert.is_false(slow[2].slow)
     assert.equal(1, slow[2].count) -- what is told while it waits is not counted twice
@@ -186,7 +186,7 @@ describe("a leader whose writes take long", function()
     writes(w, 1, { "n1" })
     w:advance(100)
     assert.is_false(w.n1.host:is_leader())
-    assert.same({ { reason = "slow_disk" } }, w.n1:told_of "transfer")
+    assert.same({ { reason = "slow_disk" } }, w.n1:events_of "transfer")
     assert.equal(1, w.n1:logged "warn the disk is much slower than that of n[23]: transferring leadership to it")
     local quick = w.n2.host:is_leader() and w.n2 or w.n3
     assert.is_true(quick.host:is_leader())
@@ -256,10 +256,10 @@ describe("a full disk", function()
     w:advance(50) -- less than a heartbeat
     assert.is_true(w.n2.host:is_leader() or w.n3.host:is_leader())
     assert.is_true(w.now - now_us < 100000)
-    assert.same({ {} }, w.n1:told_of "disk_full")
+    assert.same({ {} }, w.n1:events_of "disk_full")
     w.n1.held = nil
     w:advance(2000)
-    assert.same({ {} }, w.n1:told_of "disk_recovered")
+    assert.same({ {} }, w.n1:events_of "disk_recovered")
     assert.is_truthy(w.n1:answer(request_id))
     assert.equal(w.n2.host:applied(), w.n1.host:applied())
   end)
@@ -276,32 +276,32 @@ describe("applying", function()
     w.n1:submit "slow"
     w.n1:submit "quick too"
     w:settle()
-    local told = w.n1:told_of "slow_apply"
+    local told = w.n1:events_of "slow_apply"
     assert.equal(1, #told)
     assert.same({ 70, true, 1 }, { told[1].longest_ms, told[1].slow, told[1].count })
     assert.equal("slow", w.n1.machine.commands[2].body)
     assert.equal(w.n1.machine.commands[2].entry.index, told[1].index)
     assert.equal(1, w.n1:counters().slow_applies)
     w:advance(11000)
-    assert.is_false(w.n1:told_of "slow_apply" [2].slow)
+    assert.is_false(w.n1:events_of "slow_apply" [2].slow)
   end)
 
   it("is slow at slow_apply_ms, with the entry that took longest, the last one of them", function()
     local w <close> = quiet()
     apply(w, 99999)
-    assert.same({}, w.n1:told_of "slow_apply")
+    assert.same({}, w.n1:events_of "slow_apply")
     local index = apply(w, 100000)
     local first = { count = 1, index = index, longest_ms = 100, slow = true }
-    assert.same({ first }, w.n1:told_of "slow_apply")
+    assert.same({ first }, w.n1:events_of "slow_apply")
     assert.is_true(w.n1.host:load().apply_slow)
     apply(w, 150000)
     index = apply(w, 150000)
     apply(w, 120000)
     assert.equal(w.now + 10000000, w.n1.timer)
     w:advance(9999)
-    assert.same({ first }, w.n1:told_of "slow_apply")
+    assert.same({ first }, w.n1:events_of "slow_apply")
     w:advance(1)
-    assert.same({ first, { count = 4, index = index, longest_ms = 150, slow = false } }, w.n1:told_of "slow_apply")
+    assert.same({ first, { count = 4, index = index, longest_ms = 150, slow = false } }, w.n1:events_of "slow_apply")
     assert.same({ false, 4, 0 },
       { w.n1.host:load().apply_slow, w.n1:counters().slow_applies, w.n1:counters().slow_writes })
     assert.equal(1, w.n1:logged "warn applying is slow: 100 ms %(the limit is slow_apply_ms%)")
@@ -322,10 +322,10 @@ describe("applying", function()
       w:advance((first - w.now) // 1000)
       local one, other = "slow_apply", "slow_disk"
       if not applied_first then one, other = other, one end
-      assert.same({ 2, 1 }, { #w.n1:told_of(one), #w.n1:told_of(other) })
+      assert.same({ 2, 1 }, { #w.n1:events_of(one), #w.n1:events_of(other) })
       assert.equal(second, w.n1.timer)
       w:advance((second - w.now) // 1000)
-      assert.same({ 2, 2 }, { #w.n1:told_of(one), #w.n1:told_of(other) })
+      assert.same({ 2, 2 }, { #w.n1:events_of(one), #w.n1:events_of(other) })
     end
   end)
 
@@ -336,7 +336,7 @@ describe("applying", function()
     w.n1:submit("x", { timeout_ms = 600000 })
     w:settle()
     w:advance(10000)
-    assert.same({ 2, 1 }, { #w.n1:told_of "slow_apply", #w.n1:told_of "slow_disk" })
+    assert.same({ 2, 1 }, { #w.n1:events_of "slow_apply", #w.n1:events_of "slow_disk" })
   end)
 end)
 
@@ -346,17 +346,17 @@ describe("a leader", function()
     w.n1.events = {}
     w:isolate "n3"
     w:advance(2 * ELECTION_MS - 100)
-    assert.same({}, w.n1:told_of "peer_lost")
+    assert.same({}, w.n1:events_of "peer_lost")
     w:advance(500)
-    local lost = w.n1:told_of "peer_lost"
+    local lost = w.n1:events_of "peer_lost"
     assert.equal(1, #lost)
     assert.equal("n3", lost[1].id)
     assert.is_true(lost[1].silent_ms >= 2 * ELECTION_MS and lost[1].silent_ms < 3 * ELECTION_MS)
     w:heal "n3"
     w:advance(1000)
     local leader = w.n1.host:is_leader() and w.n1
-    if leader then assert.equal("n3", w.n1:told_of "peer_regained" [1].id) end
-    assert.equal(1, #w.n1:told_of "peer_lost")
+    if leader then assert.equal("n3", w.n1:events_of "peer_regained" [1].id) end
+    assert.equal(1, #w.n1:events_of "peer_lost")
   end)
 
   it("watches again in each term: what it knew of an earlier one is not silence", function()
@@ -368,7 +368,7 @@ describe("a leader", function()
     w.n1.events = {}
     if not w.n1.host:is_leader() then w:elect "n1" end
     w:advance(ELECTION_MS)
-    assert.same({}, w.n1:told_of "peer_lost")
+    assert.same({}, w.n1:events_of "peer_lost")
   end)
 end)
 
@@ -376,9 +376,9 @@ describe("events", function()
   it("tell of roles, terms, leaders, members and readiness, in this order", function()
     local w <close> = world.cluster { nodes = 3 }
     assert.equal("configuration role role term role leader ready", names(w.n1.events))
-    assert.same({ leader = "n1", role = "leader", term = 1 }, w.n1:told_of "leader" [1])
-    assert.same({ index = 0, learners = {}, voters = { "n1", "n2", "n3" } }, w.n1:told_of "configuration" [1])
-    assert.same({ { ready = true } }, w.n1:told_of "ready")
+    assert.same({ leader = "n1", role = "leader", term = 1 }, w.n1:events_of "leader" [1])
+    assert.same({ index = 0, learners = {}, voters = { "n1", "n2", "n3" } }, w.n1:events_of "configuration" [1])
+    assert.same({ { ready = true } }, w.n1:events_of "ready")
     assert.equal("configuration term leader ready", names(w.n2.events))
     w.n2.host:stop()
     w:settle()
@@ -393,14 +393,14 @@ describe("events", function()
     w:settle()
     w.n1:admin "snapshot"
     w:advance(500)
-    local taken = w.n1:told_of "snapshot_taken"
+    local taken = w.n1:events_of "snapshot_taken"
     assert.equal(1, #taken)
     assert.is_true(taken[1].index >= 20 and taken[1].size > 0)
     w.n3.events = {}
     w:heal "n3"
     w:advance(3000)
-    assert.equal(taken[1].index, w.n3:told_of "snapshot_installing" [1].index)
-    assert.equal(taken[1].index, w.n3:told_of "snapshot_installed" [1].index)
+    assert.equal(taken[1].index, w.n3:events_of "snapshot_installing" [1].index)
+    assert.equal(taken[1].index, w.n3:events_of "snapshot_installed" [1].index)
   end)
 end)
 
@@ -412,14 +412,14 @@ describe("a disk", function()
     w:settle()
     assert.equal(w.now + 250000, w.n1.timer)
     w:advance(249)
-    assert.same({}, w.n1:told_of "slow_disk")
+    assert.same({}, w.n1:events_of "slow_disk")
     assert.same({ 249000, false }, { w.n1.host:load().disk_waits_us, w.n1.host:load().disk_slow })
     w:advance(1)
     local first = { count = 1, longest_ms = 250, slow = true }
-    assert.same({ first }, w.n1:told_of "slow_disk")
+    assert.same({ first }, w.n1:events_of "slow_disk")
     assert.same({ 250000, true }, { w.n1.host:load().disk_waits_us, w.n1.host:load().disk_slow })
     w:advance(12000) -- it is not quick while it is stalled
-    assert.same({ first }, w.n1:told_of "slow_disk")
+    assert.same({ first }, w.n1:events_of "slow_disk")
     w.n1.held = nil
     w:settle()
     assert.same({ 0, true }, { w.n1.host:load().disk_waits_us, w.n1.host:load().disk_slow })
@@ -428,9 +428,9 @@ describe("a disk", function()
     write(w, 1000) -- a quick one makes no difference
     assert.equal(0, w.n1.host:load().disk_waits_us)
     w:advance(4998)
-    assert.same({ first }, w.n1:told_of "slow_disk")
+    assert.same({ first }, w.n1:events_of "slow_disk")
     w:advance(1)
-    assert.same({ first, { count = 1, longest_ms = 12250, slow = false } }, w.n1:told_of "slow_disk")
+    assert.same({ first, { count = 1, longest_ms = 12250, slow = false } }, w.n1:events_of "slow_disk")
     assert.is_false(w.n1.host:load().disk_slow)
     assert.equal(1, w.n1:counters().slow_writes)
   end)
@@ -438,9 +438,9 @@ describe("a disk", function()
   it("is slow also where nobody could look before it had completed", function()
     local w <close> = quiet()
     write(w, 249999)
-    assert.same({}, w.n1:told_of "slow_disk")
+    assert.same({}, w.n1:events_of "slow_disk")
     write(w, 250000)
-    assert.same({ { count = 1, longest_ms = 250, slow = true } }, w.n1:told_of "slow_disk")
+    assert.same({ { count = 1, longest_ms = 250, slow = true } }, w.n1:events_of "slow_disk")
     assert.equal(1, w.n1:logged "warn the disk is slow: 250 ms %(the limit is slow_disk_ms%)")
   end)
 
@@ -455,13 +455,13 @@ describe("a disk", function()
     local function told(count, longest)
       return { count = count, longest_ms = longest, slow = false }
     end
-    local events = w.n1:told_of "slow_disk"
+    local events = w.n1:events_of "slow_disk"
     assert.same({ { count = 1, longest_ms = 300, slow = true }, told(4, 400) }, events)
     assert.equal(4, w.n1:counters().slow_writes)
     assert.equal(1, w.n1:logged "info the disk is fast again: it was slow 4 times, 400 ms at most")
     write(w, 250000) -- and again
     w:advance(10000)
-    events = w.n1:told_of "slow_disk"
+    events = w.n1:events_of "slow_disk"
     assert.same({ { count = 1, longest_ms = 250, slow = true }, told(1, 250) }, { events[3], events[4] })
     assert.equal(4, #events)
   end)
@@ -474,7 +474,7 @@ describe("a disk", function()
       w:settle()
       w:advance(100)
     end
-    assert.same({ 3, true, 1 }, { #w.n1.writes, w.n1.host:load().disk_slow, #w.n1:told_of "slow_disk" })
+    assert.same({ 3, true, 1 }, { #w.n1.writes, w.n1.host:load().disk_slow, #w.n1:events_of "slow_disk" })
     w.n1:flush(1)
     assert.equal(0, w.n1.host:load().disk_waits_us)
     w:advance(249)
@@ -495,10 +495,10 @@ describe("a leader whose disk is stalled", function()
     w:advance(950)
     w.now = since + 999999
     w.n1:turn()
-    assert.same({ 0, {} }, { w.n1:counters().transfers, w.n1:told_of "transfer" })
+    assert.same({ 0, {} }, { w.n1:counters().transfers, w.n1:events_of "transfer" })
     w.now = since + 1000000
     w.n1:turn()
-    assert.same({ 1, { { reason = "slow_disk" } } }, { w.n1:counters().transfers, w.n1:told_of "transfer" })
+    assert.same({ 1, { { reason = "slow_disk" } } }, { w.n1:counters().transfers, w.n1:events_of "transfer" })
   end)
 
   it("asks for a successor once a heartbeat", function()
@@ -514,7 +514,7 @@ describe("a leader whose disk is stalled", function()
     assert.same({ 0, 1, 1, 1, 2, 2, 3 }, { turn_at(999999), turn_at(1000000), turn_at(1000000), turn_at(1099999),
       turn_at(1100000), turn_at(1100001), turn_at(1200000) })
     assert.same({ 0, {}, 0 },
-      { w.n1:counters().transfers, w.n1:told_of "transfer", w.n1:logged "transferring leadership" })
+      { w.n1:counters().transfers, w.n1:events_of "transfer", w.n1:logged "transferring leadership" })
   end)
 
   it("tries again four election timeouts after one who did not take it", function()
@@ -528,7 +528,7 @@ describe("a leader whose disk is stalled", function()
     assert.same({ 1, true }, { w.n1:counters().transfers, w.n1.host:is_leader() })
     w:advance(300)
     assert.same({ 2, true }, { w.n1:counters().transfers, w.n1.host:is_leader() })
-    assert.equal(2, #w.n1:told_of "transfer")
+    assert.equal(2, #w.n1:events_of "transfer")
     assert.equal(5200000, w.now - since)
   end)
 
@@ -541,7 +541,7 @@ describe("a leader whose disk is stalled", function()
     w:advance(1100) -- stopping has given up
     w.n2.held, w.n3.held = nil, nil
     w:advance(1000)
-    assert.same({ 0, {} }, { w.n1:counters().transfers, w.n1:told_of "transfer" })
+    assert.same({ 0, {} }, { w.n1:counters().transfers, w.n1:events_of "transfer" })
   end)
 end)
 

@@ -64,10 +64,10 @@ end
 
 -- The answer of n1 to a hello with these changes, and how often it tells its transport.
 local function n1_hears(w, id, changes)
-  local sent, told = w[id].host:hello(), w.n1.peers_told
+  local sent, told = w[id].host:hello(), w.n1.peers_updates
   for k, v in pairs(changes or {}) do sent[k] = v end
   local _, code, text = w.n1.host:receive_hello(sent)
-  return (code or "ok") .. " " .. w.n1.peers_told - told, text
+  return (code or "ok") .. " " .. w.n1.peers_updates - told, text
 end
 
 local function restarted(options)
@@ -156,7 +156,7 @@ describe("members that move", function()
     local w <close> = world.cluster()
     local t = w.n1:admin("address", { id = "n2", address = address(6002) })
     w:advance(ELECTION_MS)
-    assert.equal("ok", (w.n1:told(t)))
+    assert.equal("ok", (w.n1:reply_to(t)))
     assert.equal("n1 5001, n2 6002, n3 5003", configured(w.n1))
     assert.equal("n2 5002, n3 5003", calls(w.n1))
     crash(w, "n2")
@@ -173,7 +173,7 @@ describe("members that move", function()
     for _, id in ipairs { "n2", "n1" } do
       local t = w.n1:admin("address", { id = id, address = address(6001) })
       w:advance(ELECTION_MS)
-      assert.equal("ok", (w.n1:told(t)))
+      assert.equal("ok", (w.n1:reply_to(t)))
       assert.truthy(configured(w.n1):find(id .. " 6001", 1, true))
       w:advance(28 * ELECTION_MS)
       assert.truthy(configured(w.n1):find(id .. " 6001", 1, true))

@@ -119,10 +119,10 @@ end)
 describe("a guest", function()
   it("is called at the address it says: told to the transport once, and again when that or its data change", function()
     local w <close> = cluster()
-    local told = w.n2.peers_told
+    local told = w.n2.peers_updates
     local function after(fields, count, expected)
       assert.is_true(greets(w.n2, "n4", fields))
-      assert.same({ count, expected }, { w.n2.peers_told - told, calls(w.n2) })
+      assert.same({ count, expected }, { w.n2.peers_updates - told, calls(w.n2) })
     end
     after({}, 1, "n1 5001, n3 5003, n4 6001")
     after({}, 1, "n1 5001, n3 5003, n4 6001")
@@ -159,7 +159,7 @@ describe("a guest", function()
       if lost then w.n2.host:peer_lost "n4" end
       local t = w.n1:admin("add", { id = "n4", address = "127.0.0.1:6004", incarnation = 7, learner = true })
       w:settle()
-      assert.equal("ok", (w.n1:told(t)))
+      assert.equal("ok", (w.n1:reply_to(t)))
       assert.equal(expected, calls(w.n2))
     end
   end)
@@ -234,7 +234,7 @@ describe("an uninitialized node that is to join", function()
     local before = w.n4.peers
     assert(w:hello("n1", "n4"))
     assert(w:hello("n2", "n4"))
-    assert.same({ 1, before }, { w.n4.peers_told, w.n4.peers })
+    assert.same({ 1, before }, { w.n4.peers_updates, w.n4.peers })
     assert.same({ "", w.peers[1] }, { before[1].id, before[1].address })
   end)
 end)
@@ -242,23 +242,23 @@ end)
 describe("a server that an operator wants to add", function()
   it("is called at the address he says, told to the transport once, and at another when he says another", function()
     local w <close> = cluster()
-    local told = w.n1.peers_told
+    local told = w.n1.peers_updates
     w.n1:admin("add", { id = "n5", address = "127.0.0.1:6005" }, { timeout_ms = 1000 })
     w:advance(1500)
-    assert.same({ 1, "n2 5002, n3 5003, n5 6005" }, { w.n1.peers_told - told, calls(w.n1) })
+    assert.same({ 1, "n2 5002, n3 5003, n5 6005" }, { w.n1.peers_updates - told, calls(w.n1) })
     w.n1:admin("add", { id = "n5", address = "127.0.0.1:6006" }, { timeout_ms = 1000 })
     w:advance(1500)
-    assert.same({ 2, "n2 5002, n3 5003, n5 6006" }, { w.n1.peers_told - told, calls(w.n1) })
+    assert.same({ 2, "n2 5002, n3 5003, n5 6006" }, { w.n1.peers_updates - told, calls(w.n1) })
   end)
 
   it("and who is called already, being one that was removed, is not told to the transport again", function()
     local w <close> = cluster()
     w:isolate "n3"
     remove(w, "n3")
-    local told = w.n1.peers_told
+    local told = w.n1.peers_updates
     w.n1:admin("add", { id = "n3", address = "127.0.0.1:5003" }, { timeout_ms = 1000 })
     w:advance(1500)
-    assert.same({ 0, "n2 5002, n3 5003" }, { w.n1.peers_told - told, calls(w.n1) })
+    assert.same({ 0, "n2 5002, n3 5003" }, { w.n1.peers_updates - told, calls(w.n1) })
   end)
 
   it("and who has become a member otherwise is called where the configuration says", function()
@@ -299,7 +299,7 @@ describe("a server that was removed", function()
     local w <close> = cluster()
     local t = w.n1:admin("remove", { id = "n1" })
     w.n1:turn()
-    assert.is_nil(w.n1:told(t)) -- it leads until that is committed
+    assert.is_nil(w.n1:reply_to(t)) -- it leads until that is committed
     assert.equal("n2 5002, n3 5003", calls(w.n1))
   end)
 
@@ -325,7 +325,7 @@ describe("a server that was removed", function()
       if asked then assert.is_true(greets(w.n2, "n3", { incarnation = 6, address = "127.0.0.1:6009" })) end
       local t = w.n1:admin("add", { id = "n3", address = "127.0.0.1:6003", incarnation = 7, learner = true })
       w:settle()
-      assert.equal("ok", (w.n1:told(t)))
+      assert.equal("ok", (w.n1:reply_to(t)))
       assert.equal(expected, calls(w.n2):match "n3 %d+") -- one that has asked since may be who comes after
       assert.is_true(greets(w.n2, "n3", { cluster = w.n2.disk.cluster, joining = false, address = "127.0.0.1:6003" }))
       assert.equal("n1 5001, n3 6003", calls(w.n2))
@@ -358,9 +358,9 @@ end)
 describe("a change of membership that changes nobody's address", function()
   it("is not told to the transport", function()
     local w <close> = cluster()
-    local told = { w.n1.peers_told, w.n2.peers_told }
+    local told = { w.n1.peers_updates, w.n2.peers_updates }
     change(w)
     change(w)
-    assert.same(told, { w.n1.peers_told, w.n2.peers_told })
+    assert.same(told, { w.n1.peers_updates, w.n2.peers_updates })
   end)
 end)

@@ -97,23 +97,23 @@ describe("an uninitialized node", function()
     local w <close> = world.new { nodes = 3 }
     w.n1:start()
     w:advance(60000)
-    assert.equal(1, w.n1.peers_told)
+    assert.equal(1, w.n1.peers_updates)
     started_to_join(w, "n4")
     w:advance(60000)
-    assert.equal(1, w.n4.peers_told)
+    assert.equal(1, w.n4.peers_updates)
   end)
 end)
 
 describe("a follower", function()
   it("that hears its leader has no need to say hello again; one that hears none has, and a leader never", function()
     local w <close> = cluster()
-    local told = { w.n1.peers_told, w.n2.peers_told, w.n3.peers_told }
+    local told = { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates }
     w:advance(40000)
-    assert.same(told, { w.n1.peers_told, w.n2.peers_told, w.n3.peers_told })
+    assert.same(told, { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates })
     w:isolate "n3" -- it asks for votes, and hears nothing
     w:advance(20000)
-    assert.same({ told[1], told[2] }, { w.n1.peers_told, w.n2.peers_told })
-    assert.is_true(w.n3.peers_told > told[3])
+    assert.same({ told[1], told[2] }, { w.n1.peers_updates, w.n2.peers_updates })
+    assert.is_true(w.n3.peers_updates > told[3])
   end)
 end)
 
@@ -124,10 +124,10 @@ describe("a learner", function()
     assert(w:connect("n1", "n4"))
     local t = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", learner = true })
     w:advance(1000)
-    assert.equal("ok", (w.n1:told(t)))
+    assert.equal("ok", (w.n1:reply_to(t)))
     w:isolate "n4"
-    local told, now = w.n4.peers_told, w.now
-    while w.n4.peers_told == told do
+    local told, now = w.n4.peers_updates, w.now
+    while w.n4.peers_updates == told do
       assert.is_true(w.n4.timer > 0 and w.n4.timer <= now + 16000000)
       w.now = math.max(w.now, w.n4.timer)
       w.n4.timer = 0
@@ -157,7 +157,7 @@ describe("a leader that leads no more", function()
     assert.is_false(w.n1.host:turn())
     local passed = w:take(function(p) return p.kind == "forward" end)
     assert.same({ 1, "n2" }, { #passed, passed[1].to })
-    assert.is_nil(w.n1:told(t))
+    assert.is_nil(w.n1:reply_to(t))
   end)
 end)
 

@@ -57,20 +57,20 @@ describe("the transport", function()
     local w <close> = cluster()
     w.n3:crash()
     w:lose("n1", "n3")
-    local told = w.n1.peers_told
+    local told = w.n1.peers_updates
     assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 5 })))
-    assert.equal(told, w.n1.peers_told)
+    assert.equal(told, w.n1.peers_updates)
     assert.equal("ok", (admin(w, "address", { id = "n3", address = "127.0.0.1:5333" })))
-    assert.equal(told + 1, w.n1.peers_told)
+    assert.equal(told + 1, w.n1.peers_updates)
     assert.same({ { id = "n2", address = w.peers[2] }, { id = "n3", address = "127.0.0.1:5333" } }, w.n1.peers)
     assert.equal("ok", (admin(w, "remove", { id = "n3" })))
-    assert.equal(told + 2, w.n1.peers_told)
+    assert.equal(told + 2, w.n1.peers_updates)
     assert.same({ id = "n3", address = "127.0.0.1:5333" }, w.n1.peers[2]) -- who has to hear of it
     assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 6 })))
-    assert.equal(told + 2, w.n1.peers_told)
+    assert.equal(told + 2, w.n1.peers_updates)
     w:advance(6000)
     assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 7 })))
-    assert.equal(told + 3, w.n1.peers_told)
+    assert.equal(told + 3, w.n1.peers_updates)
     assert.same({ { id = "n2", address = w.peers[2] } }, w.n1.peers) -- the address is not kept for ever
   end)
 
@@ -132,15 +132,15 @@ describe("a member that hears no leader", function()
     local w <close> = cluster()
     w:advance(20000)
     w:isolate "n2"
-    local told = w.n2.peers_told
+    local told = w.n2.peers_updates
     w:advance(7800)
-    assert.equal(told, w.n2.peers_told)
+    assert.equal(told, w.n2.peers_updates)
     w:advance(400)
-    assert.equal(told + 1, w.n2.peers_told)
+    assert.equal(told + 1, w.n2.peers_updates)
     w:advance(7600)
-    assert.equal(told + 1, w.n2.peers_told)
+    assert.equal(told + 1, w.n2.peers_updates)
     w:advance(400)
-    assert.equal(told + 2, w.n2.peers_told)
+    assert.equal(told + 2, w.n2.peers_updates)
   end)
 
   it("counts from its start, if it never heard one", function()
@@ -149,16 +149,16 @@ describe("a member that hears no leader", function()
     for _, node in ipairs(w.nodes) do node:crash() end
     w.n2:start()
     w:advance(7900)
-    assert.equal(1, w.n2.peers_told)
+    assert.equal(1, w.n2.peers_updates)
     w:advance(200)
-    assert.equal(2, w.n2.peers_told)
+    assert.equal(2, w.n2.peers_updates)
   end)
 
   it("is neither who leads nor who follows", function()
     local w <close> = cluster()
-    local told = { w.n1.peers_told, w.n2.peers_told, w.n3.peers_told }
+    local told = { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates }
     w:advance(60000)
-    assert.same(told, { w.n1.peers_told, w.n2.peers_told, w.n3.peers_told })
+    assert.same(told, { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates })
   end)
 
   it("bothers nobody while it stops", function()
@@ -167,9 +167,9 @@ describe("a member that hears no leader", function()
     w.n2:submit("x", { timeout_ms = 100000 })
     w.n2:turn()
     w.n2.host:stop()
-    local told = w.n2.peers_told
+    local told = w.n2.peers_updates
     w:advance(25000)
-    assert.same({ 0, told }, { w.n2.stopped, w.n2.peers_told })
+    assert.same({ 0, told }, { w.n2.stopped, w.n2.peers_updates })
   end)
 
   it("is none while it is uninitialized: it calls those that it was started with", function()
@@ -180,7 +180,7 @@ describe("a member that hears no leader", function()
       w.now = w.now + 20000000
     end
     w.n1:turn()
-    assert.equal(1, w.n1.peers_told)
+    assert.equal(1, w.n1.peers_updates)
     assert.same({ { id = "", address = w.peers[2] }, { id = "", address = w.peers[3] } }, w.n1.peers)
   end)
 
@@ -191,13 +191,13 @@ describe("a member that hears no leader", function()
     assert(w:hello("n3", "n2"))
     w:pass(8000)
     w.n2:turn()
-    local asked, told = forwards(w), w.n2.peers_told
+    local asked, told = forwards(w), w.n2.peers_updates
     assert.same({ 1, "n3" }, { #asked, asked[1].to })
     for _, address in ipairs { "nonsense", "127.0.0.1:6001", "127.0.0.1:6001" } do
       w.n2.host:forward_reply(w.n3:identity(), asked[1].request_id, "not_leader",
         base.pack { leader_address = address })
     end
-    assert.same({ told + 1, "127.0.0.1:6001" }, { w.n2.peers_told, w.n2.peers[3].address })
+    assert.same({ told + 1, "127.0.0.1:6001" }, { w.n2.peers_updates, w.n2.peers[3].address })
   end)
 end)
 
@@ -429,11 +429,11 @@ describe("across a change of membership", function()
     local w <close> = world.cluster()
     w.n3:crash()
     w:lose("n2", "n3")
-    local told = w.n2.peers_told
+    local told = w.n2.peers_updates
     assert.equal("ok", (w.n1:run_admin("address", { id = "n3", address = "127.0.0.1:6003" })))
     local found = {}
     for _, peer in ipairs(w.n2.peers) do found[peer.id] = peer.address end
-    assert.same({ 1, { n1 = "127.0.0.1:5001", n3 = "127.0.0.1:6003" } }, { w.n2.peers_told - told, found })
+    assert.same({ 1, { n1 = "127.0.0.1:5001", n3 = "127.0.0.1:6003" } }, { w.n2.peers_updates - told, found })
   end)
 end)
 
@@ -444,10 +444,10 @@ describe("a restarted node that reads of its removal", function()
     w.n3:start()
     w:connect_all()
     w.hello = function() end -- hellos are lost
-    local told = w.n3.peers_told
+    local told = w.n3.peers_updates
     admin(w, "remove", { id = "n3" })
     w:advance(400)
-    assert.same({ told + 2, 0 }, { w.n3.peers_told, w.n3.stopped }) -- once for the new configuration
+    assert.same({ told + 2, 0 }, { w.n3.peers_updates, w.n3.stopped }) -- once for the new configuration
     w.hello = nil
     w:hello("n3", "n1")
     w:settle()

@@ -19,7 +19,7 @@ local function set(w, value)
   local request_id = w.n1:admin("config", { state_bytes_max = value })
   w:settle()
   w:advance(150)
-  return w.n1:told(request_id)
+  return w.n1:reply_to(request_id)
 end
 
 describe("state_bytes_max of a new cluster", function()

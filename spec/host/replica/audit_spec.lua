@@ -31,7 +31,7 @@ describe("an audit", function()
     local w <close>, node = cluster "n2"
     node.machine.damaged = 77
     w:advance(1000)
-    assert.equal("by damaged memory, found after entry 5", node:told_of "divergence"[1].cause)
+    assert.equal("by damaged memory, found after entry 5", node:events_of "divergence"[1].cause)
     assert.same({ "consistent", 77 }, { consistency(node), node.evidence.state_hash })
   end)
 

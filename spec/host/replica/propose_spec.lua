@@ -57,7 +57,7 @@ describe("commands of one turn", function()
     local w <close> = single()
     local opened = w.n1:submit("\x91\xA4open", { kind = "session" })
     w:settle()
-    local session = select(2, w.n1:told(opened)).session
+    local session = select(2, w.n1:reply_to(opened)).session
     w.n1:submit("a", { session = session, sequence = 9 })
     w:settle()
     local entry = w.n1.machine.commands[1].entry

@@ -20,7 +20,7 @@ describe("a repair", function()
       assert.equal(1, node:logged "1 is 1 here and 0 on n1")
       local shown = redact_state and {} or { key = "1", ours = "1", theirs = "0" }
       assert.same({ merged({ consistency = "repaired", index = 5 }, shown), { consistency = "consistent", index = 5 } },
-        { table.unpack(node:told_of "divergence", 2) })
+        { table.unpack(node:events_of "divergence", 2) })
     end
   end)
 

@@ -69,7 +69,7 @@ end
 local function raw(w, bytes)
   local request_id = w.n1:submit("\x92" .. base.pack "restore" .. bytes, { kind = "admin", timeout_ms = 60000 })
   w:settle()
-  return w.n1:told(request_id)
+  return w.n1:reply_to(request_id)
 end
 
 local function step(w, ...) return raw(w, base.pack { ... }) end
@@ -310,7 +310,7 @@ describe("what comes in", function()
       local request_id = w.n1:submit(base.pack { "restore", { "begin", 7, 1, formats.meta_encode(edit(sound).meta) } },
         { kind = "admin" })
       w:settle()
-      local _, body = w.n1:told(request_id)
+      local _, body = w.n1:reply_to(request_id)
       w.n1:submit(base.pack { "restore", { "chunk", body.id, 0, edit(sound).bytes } }, { kind = "admin" })
       w:settle()
       assert.equal("version", w.n1.fatal.code)

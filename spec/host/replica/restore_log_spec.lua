@@ -27,7 +27,7 @@ local function step(w, node, ...)
   local request_id = node:submit(base.pack { "restore", { ... } }, { kind = "admin", timeout_ms = 60000 })
   w:settle()
   if #w.nodes > 1 then w:advance(150) end -- the others hear of the commit
-  return node:told(request_id)
+  return node:reply_to(request_id)
 end
 
 local function begin(w, backup, node, nonce)
@@ -327,9 +327,9 @@ describe("in the middle of a restore", function()
       w.n1:persist()
       assert.equal("ok", w.n1.replies[1000 + i].code)
     end
-    assert.is_nil(w.n1:told(request_id))
+    assert.is_nil(w.n1:reply_to(request_id))
     w:settle()
-    local code, body = w.n1:told(request_id)
+    local code, body = w.n1:reply_to(request_id)
     assert.equal("ok", code)
     assert.equal(w.n1.host:status().applied_index, body.index)
     w.n1:restart()
@@ -391,7 +391,7 @@ describe("what is restored", function()
     local function open()
       local request_id = w.n1:submit(sessions.body "open", { kind = "session" })
       w:settle()
-      return select(2, w.n1:told(request_id)).session
+      return select(2, w.n1:reply_to(request_id)).session
     end
     local old = open()
     in_session(old, 1, "put in old")
@@ -454,7 +454,7 @@ describe("what is restored", function()
     end
     local request_id = w.n1:submit(sessions.body "open", { kind = "session" })
     w:settle()
-    assert.equal(5, select(2, w.n1:told(request_id)).window)
+    assert.equal(5, select(2, w.n1:reply_to(request_id)).window)
     all_agree(w)
   end)
 
@@ -466,7 +466,7 @@ describe("what is restored", function()
     restore(w, backup_of(from))
     local request_id = w.n1:submit(sessions.body "open", { kind = "session" })
     w:settle()
-    assert.equal(128, select(2, w.n1:told(request_id)).window)
+    assert.equal(128, select(2, w.n1:reply_to(request_id)).window)
   end)
 
   it("changes the settings that are named at the commit, on all nodes, or not at all", function()

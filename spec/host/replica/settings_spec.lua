@@ -14,7 +14,7 @@ local function cluster(settings, nodes) return world.cluster { nodes = nodes, se
 local function set(w, node, values)
   local request_id = w[node]:admin("config", values)
   w:settle()
-  local code, body = w[node]:told(request_id)
+  local code, body = w[node]:reply_to(request_id)
   return code, body and (body.message or body.index or body.id), request_id
 end
 
@@ -48,7 +48,7 @@ local function ask(w, node, body, options)
   local o = merged({ kind = "admin" }, options)
   local request_id = w[node]:submit(body, o)
   w:settle()
-  local code, answer = w[node]:told(request_id)
+  local code, answer = w[node]:reply_to(request_id)
   return code, type(answer) == "table" and answer.message or nil, answer
 end
 
@@ -124,9 +124,9 @@ describe("the cluster's settings", function()
     local list = w.n1:submit(base.pack { "config", { 1, 2 } }, { kind = "admin" })
     local twice = w.n1:submit("\x92\xA6config\x82\xABclients_max\x05\xABclients_max\x06", { kind = "admin" })
     w:settle()
-    assert.equal("bad_request", (w.n1:told(request_id)))
-    assert.equal("bad_request", (w.n1:told(list)))
-    assert.matches("clients_max is named twice", select(2, w.n1:told(twice)).message, 1, true)
+    assert.equal("bad_request", (w.n1:reply_to(request_id)))
+    assert.equal("bad_request", (w.n1:reply_to(list)))
+    assert.matches("clients_max is named twice", select(2, w.n1:reply_to(twice)).message, 1, true)
   end)
 
   it("that were valid one by one, and are not together, are refused by the later entry: everywhere alike", function()
@@ -135,8 +135,8 @@ describe("the cluster's settings", function()
     local b = w.n1:admin("config", { block_bytes_max = "17MiB" }) -- looked at before the first is applied
     w:settle()
     w:advance(150)
-    assert.equal("ok", (w.n1:told(a)))
-    local code, body = w.n1:told(b)
+    assert.equal("ok", (w.n1:reply_to(a)))
+    local code, body = w.n1:reply_to(b)
     assert.equal("conflict", code)
     assert.matches("another change came first", body.message, 1, true)
     for _, node in ipairs(w.nodes) do
@@ -369,7 +369,7 @@ describe("a node's own setting", function()
     local request_id = w.n1:admin("config", { waiting_requests_max = 4321 })
     w.n1:turn()
     w:settle()
-    assert.equal("ok", (w.n1:told(request_id)))
+    assert.equal("ok", (w.n1:reply_to(request_id)))
     assert.same({ 4321, 4321 }, { value(w.n1, "waiting_requests_max"), w.n1.machine.settings.waiting_requests_max })
   end)
 end)

@@ -535,14 +535,14 @@ describe("a snapshot being taken", function()
   it("says why it is not", function()
     local w, request_id = large()
     done(w.n1, jobs(w.n1, "begin")[1], { code = "unavailable" })
-    local code, body = w.n1:told(request_id)
+    local code, body = w.n1:reply_to(request_id)
     assert.equal("unavailable", code)
     assert.matches("too many snapshots", body.message)
     local again = w.n1:admin "snapshot"
     w.n1.jobs = {}
     w.n1:turn()
     done(w.n1, jobs(w.n1, "begin")[1], { code = "disk_full" })
-    code, body = w.n1:told(again)
+    code, body = w.n1:reply_to(again)
     assert.equal("disk_full", code)
     assert.is_nil((body.message:find "too many"))
     w.n1:crash()
@@ -624,16 +624,16 @@ describe("a snapshot being taken", function()
     w.n1.held = true
     local request_id = w.n1:admin "snapshot"
     w.n1:turn()
-    assert.is_nil(w.n1:told(request_id))
+    assert.is_nil(w.n1:reply_to(request_id))
     assert.equal(0, #jobs(w.n1, "begin"))
     w.n1.held = false
     w:settle()
-    assert.equal("ok", (w.n1:told(request_id)))
+    assert.equal("ok", (w.n1:reply_to(request_id)))
     local v <close> = world.new { nodes = 3 }
     v:bootstrap()
     local early = v.n1:admin "snapshot"
     v.n1:turn()
-    assert.equal("unavailable", (v.n1:told(early)))
+    assert.equal("unavailable", (v.n1:reply_to(early)))
   end)
 
   it("leaves the core alone once the node has stopped taking part", function()
@@ -689,7 +689,7 @@ describe("a follower that installs a snapshot", function()
       assert.equal(status.snapshot.restoring and 0 or 30000, status.state_bytes)
     until not status.snapshot.restoring
     w.n3:turn()
-    assert.equal("ok", (w.n3:told(request_id)))
+    assert.equal("ok", (w.n3:reply_to(request_id)))
   end)
 
   it("keeps the queries left from an earlier turn until the state is complete", function()

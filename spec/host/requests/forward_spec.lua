@@ -28,7 +28,7 @@ describe("a follower", function()
     local w <close> = world.elected()
     local opened = w.n2:submit("\x91\xA4open", { kind = "session" })
     w:settle()
-    local session = select(2, w.n2:told(opened)).session
+    local session = select(2, w.n2:reply_to(opened)).session
     local t = w.n2:submit("x", { session = session, sequence = 4 })
     local r = w.n2:submit "reject x"
     w:settle()
@@ -274,7 +274,7 @@ describe("what a lost leader was asked", function()
     w:lose("n1", "n2")
     assert(w:connect("n1", "n2"))
     w:settle()
-    assert.equal("ok", (w.n2:told(t)))
+    assert.equal("ok", (w.n2:reply_to(t)))
     assert.equal(2, w.n2:counters().forwards)
   end)
 
@@ -287,7 +287,7 @@ describe("what a lost leader was asked", function()
     w:heal "n1"
     w:advance(1000)
     assert.equal("n2", w.n1.leader)
-    assert.equal("unavailable", (w.n1:told(t)))
+    assert.equal("unavailable", (w.n1:reply_to(t)))
     assert.equal(3, #w.n2.host:members())
   end)
 end)

@@ -152,7 +152,7 @@ describe("a leader that transfers leadership", function()
     assert.same({ before.proposals, before.propose_steps }, { after.proposals, after.propose_steps })
     assert.is_nil(w.n1:answer(t))
     w:advance(2000) -- n3 does not take over: n1 leads on
-    assert.equal("unavailable", (w.n1:told(transfer)))
+    assert.equal("unavailable", (w.n1:reply_to(transfer)))
     assert.equal("ok done 1 x", w.n1:answer(t))
     assert.equal(before.proposals + 1, w.n1:counters().proposals)
   end)
@@ -161,7 +161,7 @@ end)
 describe("a limit", function()
   local half = ("x"):rep(2048 - 72) -- and an entry's header
   local function names(w, request_id, limit)
-    local _, err = w.n1:told(request_id)
+    local _, err = w.n1:reply_to(request_id)
     assert.truthy(err.message:find(limit, 1, true), err.message)
   end
 
@@ -183,7 +183,7 @@ describe("a limit", function()
       assert.same({ "overloaded", nil }, { w.n1:answer(crowd), w.n1:answer(order) })
       w:heal "n2"
       w:advance(500)
-      assert.equal("ok", (w.n1:told(order)))
+      assert.equal("ok", (w.n1:reply_to(order)))
     end
   end)
 

@@ -26,7 +26,7 @@ return function(bug)
     c:append("b", "a", 2, Cluster.log({ 1, 1, 1, 1, 2 }, { [2] = Cluster.configuration_entry(1,
       { "a", "b", "c", "d" }) }), 4, 1)
     assert.same({ 2, { "a", "b", "c", "d" } }, { c.a:status().configuration_index, c.a:status().configuration.voters })
-    assert.equal(2, c.a.configuration_told.index)
+    assert.equal(2, c.a.last_configuration.index)
   end)
 
   bug(13, "a restart forgot a configuration that was appended and not committed",
@@ -268,7 +268,7 @@ return function(bug)
 
   -- Of two, where it was of three: neither could be elected without the dead leader.
   bug(nil, "a server is told that it loses its vote once that is committed, and not before",
-    { "told_too_early" }, function()
+    { "demotion_sent_early" }, function()
     for _, members in ipairs { { "a", "b" }, { voters = { "a", "b" }, learners = { "c" } } } do
       local c = scenes.led()
       assert.equal("ok", (c.a:configure(members)))
@@ -283,7 +283,7 @@ return function(bug)
   end)
 
   bug(nil, "a joint configuration reaches those who go once a majority of those who stay has it",
-    { "told_too_early" }, function()
+    { "demotion_sent_early" }, function()
     local function changing()
       local c = scenes.led { ids = { "a", "b", "c", "d" },
         members = { voters = { "a", "b", "c" }, learners = { "d" } } }

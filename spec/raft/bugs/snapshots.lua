@@ -54,7 +54,7 @@ return function(bug)
     c.a:persist()
     c.a:install()
     assert.same({ 3, { "a", "c" } },
-      { c.a.configuration_told.index, c.a.configuration_told.configuration.voters })
+      { c.a.last_configuration.index, c.a.last_configuration.configuration.voters })
     c:append("b", "a", 2, Cluster.log({ 1, 1, 1, 2, 2, 2 }), 5, 1)
     assert.equal(3, c.a:status().configuration_index)
   end)

@@ -9,7 +9,7 @@ local function led(settings)
   return scenes.led { settings = settings }
 end
 
-local function is_order(message) return message.type == "timeout_now" end
+local function is_timeout_now(message) return message.type == "timeout_now" end
 
 -- b takes over in a term that a does not hear of, and acknowledges a write.
 local function overtake(c)
@@ -33,11 +33,11 @@ return function(bug)
     local late = {}
     for _ = 1, 12 do -- the network keeps the order, and lets everything else pass
       for i = #c.messages, 1, -1 do
-        if is_order(c.messages[i]) then late[#late + 1] = table.remove(c.messages, i) end
+        if is_timeout_now(c.messages[i]) then late[#late + 1] = table.remove(c.messages, i) end
       end
       c.a:timer_after(HEARTBEAT)
       for i = #c.messages, 1, -1 do
-        if is_order(c.messages[i]) then late[#late + 1] = table.remove(c.messages, i) end
+        if is_timeout_now(c.messages[i]) then late[#late + 1] = table.remove(c.messages, i) end
       end
       c:settle()
     end
@@ -60,7 +60,7 @@ return function(bug)
   bug(6, "while leadership is handed over no lease answers", { "lease_in_transfer" }, function()
     local c = led { leases = true }
     assert.equal("ok", (c.a:transfer "b"))
-    c:deliver(is_order)
+    c:deliver(is_timeout_now)
     overtake(c)
     c.a:read(1, "lease")
     assert.is_nil(c.a.reads[1])

@@ -119,8 +119,8 @@ function Server:on_read_failed(effect)
   self.reads[effect.context] = "failed"
 end
 
-function Server:on_role(effect) self.role_told = effect end
-function Server:on_configuration(effect) self.configuration_told = effect end
+function Server:on_role(effect) self.last_role = effect end
+function Server:on_configuration(effect) self.last_configuration = effect end
 function Server:on_deadline(effect) self.deadline_us = math.ceil(effect.at_us / self.rate) end
 
 function Server:status() return self.core:status() end

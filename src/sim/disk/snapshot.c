@@ -178,7 +178,7 @@ static void begin_incoming(struct sim_node *node, const struct host_snapshot_job
     incoming->size_queried = snapshots->received = true;
 }
 
-/* With the real store told->offset is the size that it reports; UINT64_MAX: the store has failed. */
+/* With the real store, report->offset is the size that it reports; UINT64_MAX: the store has failed. */
 static void receive(struct sim_node *node, const struct host_snapshot_job *job, struct disk_report *report)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
