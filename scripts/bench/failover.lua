@@ -43,7 +43,7 @@ local function write(c, state, acknowledged)
 end
 
 local events = {
-  { "handed over on request", function(c, leader)
+  { "transferred on request", function(c, leader)
     local answer = c:http(leader, "POST", "/v1/leader/transfer", "{}")
     assert(answer and answer.status == 200, answer and answer.body)
   end },

@@ -110,7 +110,7 @@ end
 local function end_well(c)
   local leader = random.recover(c, 20 * T)
   local code = leader:propose "last"
-  for _ = 1, 20 do -- it may be handing over, or leading only until its removal is committed
+  for _ = 1, 20 do -- it may be transferring leadership, or leading only until its removal is committed
     if code == "ok" then break end
     c:advance(2 * T)
     leader = assert(c:leader(), "no leader in the end")

@@ -313,7 +313,7 @@ describe("many at once (§4.3)", function()
     local c = led({ "a", "b" }, { ids = { "a", "b", "c", "d" } })
     assert.equal("ok", (c.a:configure({ "c", "d" }, { forced = true })))
     c:settle()
-    assert.truthy(c:leader() and c:leader().id:match "[cd]", "it hands over to one of them at once")
+    assert.truthy(c:leader() and c:leader().id:match "[cd]", "it transfers leadership to one of them at once")
     local leader, term = c:leader(), c:leader():status().term
     leader:propose "x"
     c:advance(8 * T)

@@ -36,7 +36,7 @@ describe("a transfer of leadership", function()
     assert.equal("ok", (c.a:transfer "b"))
     local code, _, text = c.a:propose "y"
     assert.equal("unavailable", code)
-    assert.matches("being handed to b", text, 1, true)
+    assert.matches("being transferred to b", text, 1, true)
     c:advance(T - HEARTBEAT)
     assert.is_nil(c.a.transfer_failed)
     c:advance(2 * HEARTBEAT)
@@ -82,7 +82,7 @@ describe("a transfer of leadership", function()
     c:settle()
     assert.equal("ok", (c.a:transfer "b"))
     local code, text = c.a:transfer "c"
-    assert.same({ "unavailable", "leadership is being handed to b" }, { code, text })
+    assert.same({ "unavailable", "leadership is being transferred to b" }, { code, text })
     local changed, refusal = c.a:configure { "a", "b" }
     assert.same({ "unavailable", "transfer" }, { changed, refusal })
     local lone = Cluster.new { ids = { "a" } }
@@ -131,7 +131,7 @@ describe("preference", function()
     assert.equal(20, first)
   end)
 
-  it("has a leader hand over to the node that is preferred, has caught up and stays", function()
+  it("has a leader transfer leadership to the node that is preferred, has caught up and stays", function()
     local c = scenes.led()
     assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 1 } }))
     c:advance(3 * T)

@@ -143,7 +143,7 @@ describe("a cluster by hand", function()
     cluster:settle()
   end)
 
-  it("goes on when its leader's disk stands: leadership is handed over in an election timeout or two", function()
+  it("goes on when its leader's disk stands: leadership is transferred in an election timeout or two", function()
     local cluster <close> = kv()
     local old = cluster:leader()
     cluster:propose("put", { key = "a", value = "1" })

@@ -10,6 +10,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
+#include <strings.h>
 
 #define CAPACITY_MIN 64
 
@@ -23,6 +24,11 @@ int slice_compare(struct slice a, struct slice b)
     int order = common ? memcmp(a.data, b.data, common) : 0;
     if (order) return order < 0 ? -1 : 1;
     return (a.size > b.size) - (a.size < b.size);
+}
+
+bool slice_is_word(struct slice text, const char *word)
+{
+    return text.size == strlen(word) && strncasecmp((const char *)text.data, word, text.size) == 0;
 }
 
 bool slice_is_listed(struct slice word, const char *list)

@@ -41,6 +41,7 @@ static inline bool slice_to_text(struct slice text, char *out, size_t size)
     return true;
 }
 int slice_compare(struct slice a, struct slice b);         /* bytewise; a prefix comes first */
+bool slice_is_word(struct slice text, const char *word);   /* equal without regard to case? */
 bool slice_is_listed(struct slice word, const char *list); /* is it in a list like "GET, HEAD"? */
 /* Returns the part of *text before the first separator, or all of it, and advances *text past that separator. */
 struct slice slice_split(struct slice *text, char separator);
@@ -126,6 +127,10 @@ static inline uint64_t get_u64(const uint8_t *at)
     uint64_t value;
     memcpy(&value, at, sizeof value);
     return LITTLE_ENDIAN_OF(64, value);
+}
+static inline uint32_t get_u32_big(const uint8_t *at) /* big-endian, as in SQLite's files */
+{
+    return __builtin_bswap32(get_u32(at));
 }
 
 #endif

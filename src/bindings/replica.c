@@ -15,6 +15,7 @@
  * Errors are raised as { code, message }.
  */
 #include "host/replica/replica.h"
+#include "script/sandbox/budget.h"
 
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"

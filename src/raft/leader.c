@@ -109,7 +109,7 @@ enum error_code raft_propose(struct raft *raft, const struct raft_event *event)
         return error_set(raft->error, ERROR_NOT_LEADER, known ? "%s leads" : "%sno leader is known", raft->leader.text);
     }
     if (raft_transferring(raft)) {
-        return error_set(raft->error, ERROR_UNAVAILABLE, "leadership is being handed to %s: try again",
+        return error_set(raft->error, ERROR_UNAVAILABLE, "leadership is being transferred to %s: try again",
                          raft->transfer.target.text);
     }
     /* A single entry always fits when nothing is waiting: a limit smaller than one entry must not block it forever. An

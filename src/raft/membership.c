@@ -124,7 +124,7 @@ static const struct {
     [RAFT_REFUSAL_DISK_FULL] = {ERROR_DISK_FULL, "the disk is full"},
     [RAFT_REFUSAL_PENDING] = {ERROR_UNAVAILABLE, "another change of membership is not complete yet"},
     [RAFT_REFUSAL_TOO_EARLY] = {ERROR_UNAVAILABLE, "this leader has not committed an entry of its term yet"},
-    [RAFT_REFUSAL_TRANSFER] = {ERROR_UNAVAILABLE, "leadership is being handed over"},
+    [RAFT_REFUSAL_TRANSFER] = {ERROR_UNAVAILABLE, "a leadership transfer is in progress"},
     [RAFT_REFUSAL_STALE] = {ERROR_CONFLICT, "the membership is not the expected one any more"},
     [RAFT_REFUSAL_MALFORMED] = {ERROR_BAD_REQUEST, "the servers must be sorted by id, none twice, each a voter or a "
                                                    "learner with an incarnation and an address"},

@@ -103,7 +103,7 @@ enum error_code raft_request_transfer(struct raft *raft, const struct raft_event
     struct raft_id target;
     if (raft->role != RAFT_LEADER) return error_set(raft->error, ERROR_NOT_LEADER, "this node does not lead");
     if (raft_transferring(raft))
-        return error_set(raft->error, ERROR_UNAVAILABLE, "leadership is being handed to %s",
+        return error_set(raft->error, ERROR_UNAVAILABLE, "leadership is being transferred to %s",
                          raft->transfer.target.text);
     enum error_code code = choose(raft, &event->target, &target);
     if (code) return code;

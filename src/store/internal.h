@@ -99,8 +99,7 @@ enum error_code store_fail(struct store *store, const struct error *failure, str
 /* Calls store_fail with SQLite's last error; the text is "FILE: `doing`: what SQLite says". */
 enum error_code store_fail_sql(struct store *store, const char *doing, int result, struct error *error);
 /* Calls store_fail for an entry that cannot be read. */
-enum error_code store_fail_entry(struct store *store, raft_index index, const struct error *damage,
-                                 struct error *error);
+void store_fail_entry(struct store *store, raft_index index, const struct error *damage);
 
 /* ---- opening (store.c, schema.c, load.c) ---- */
 

@@ -56,7 +56,7 @@ static bool take(void *context, raft_index index, const struct raft_entry *entry
         error_set(&gap, ERROR_CORRUPT, STORE_GAP, index);
     }
     if (index != reading->next || !entry) {
-        store_fail_entry(reading->store, reading->next, index != reading->next ? &gap : damage, NULL);
+        store_fail_entry(reading->store, reading->next, index != reading->next ? &gap : damage);
         return false;
     }
     reading->next++;

@@ -249,13 +249,12 @@ enum error_code store_fail_sql(struct store *store, const char *doing, int resul
     return store_fail(store, &failure, error);
 }
 
-enum error_code store_fail_entry(struct store *store, raft_index index, const struct error *damage, struct error *error)
+void store_fail_entry(struct store *store, raft_index index, const struct error *damage)
 {
     struct error failure;
     error_set(&failure, damage->code, "%s: entry %llu: %.250s%s", journal_span(store, index).file,
               (unsigned long long)index, damage->text, damage->code == ERROR_IO ? "" : ": " STORE_REBUILD);
     store_fail(store, &failure, NULL);
-    return store_check(store, error);
 }
 
 enum error_code store_check(const struct store *store, struct error *error)

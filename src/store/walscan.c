@@ -33,14 +33,9 @@ struct scanner {
 
 /* ---- SQLite's checksum ---- */
 
-static uint32_t big_u32(const uint8_t *at)
-{
-    return (uint32_t)at[0] << 24 | (uint32_t)at[1] << 16 | (uint32_t)at[2] << 8 | at[3];
-}
-
 static uint32_t word_at(const uint8_t *at, bool big_endian)
 {
-    return big_endian ? big_u32(at) : get_u32(at);
+    return big_endian ? get_u32_big(at) : get_u32(at);
 }
 
 static struct sum sum_forward(bool big_endian, struct sum sum, const uint8_t *bytes, size_t size)
@@ -82,7 +77,7 @@ static bool sum_equal(struct sum x, struct sum y)
 
 static struct sum stored_sum(const uint8_t *at)
 {
-    return (struct sum){big_u32(at), big_u32(at + 4)};
+    return (struct sum){get_u32_big(at), get_u32_big(at + 4)};
 }
 
 /* ---- frames ---- */
@@ -98,14 +93,14 @@ static bool scan_frame(struct scanner *scanner, uint32_t number)
     const uint8_t *frame = scanner->frame;
     const struct link before = scanner->before;
     struct sum stored = stored_sum(frame + 16);
-    struct link link = {stored, frame_sum(scanner, before.stored), big_u32(frame + 4) != 0};
+    struct link link = {stored, frame_sum(scanner, before.stored), get_u32_big(frame + 4) != 0};
     const uint32_t *salt = scanner->scan->generation.salt;
-    bool ours = big_u32(frame + 8) == salt[0] && big_u32(frame + 12) == salt[1];
-    if (big_u32(frame + 8) == salt[0] || big_u32(frame + 12) == salt[1]) scanner->salted = number;
+    bool ours = get_u32_big(frame + 8) == salt[0] && get_u32_big(frame + 12) == salt[1];
+    if (get_u32_big(frame + 8) == salt[0] || get_u32_big(frame + 12) == salt[1]) scanner->salted = number;
     bool continues = sum_equal(link.computed, stored);
     scanner->before = link;
 
-    if (scanner->valid == number - 1 && ours && continues && big_u32(frame) != 0) {
+    if (scanner->valid == number - 1 && ours && continues && get_u32_big(frame) != 0) {
         scanner->valid = number;
         if (link.commit) scanner->scan->frames = number;
         return true;
@@ -185,7 +180,7 @@ enum error_code store_walscan(struct store_file *wal, const struct store_waterma
     struct scanner scanner = {
         .wal = wal,
         .scan = scan,
-        .big_endian = big_u32(header) & 1,
+        .big_endian = get_u32_big(header) & 1,
         .frame_size = FRAME_HEADER_SIZE + scan->page_size,
         .before = {stored_sum(header + 24), stored_sum(header + 24), false},
     };
@@ -223,13 +218,13 @@ bool store_wal_matches_watermark(const struct store_walscan *scan, const struct 
 
 bool store_wal_header(const uint8_t *header, struct store_wal_generation *generation, uint32_t *page_size)
 {
-    if ((big_u32(header) & ~1U) != MAGIC_LITTLE || big_u32(header + 4) != WAL_VERSION) return false;
-    struct sum sum = sum_forward(big_u32(header) & 1, (struct sum){0, 0}, header, 24);
+    if ((get_u32_big(header) & ~1U) != MAGIC_LITTLE || get_u32_big(header + 4) != WAL_VERSION) return false;
+    struct sum sum = sum_forward(get_u32_big(header) & 1, (struct sum){0, 0}, header, 24);
     if (!sum_equal(sum, stored_sum(header + 24))) return false;
-    *page_size = big_u32(header + 8);
+    *page_size = get_u32_big(header + 8);
     if (*page_size < 512 || *page_size > 65536 || (*page_size & (*page_size - 1))) return false;
-    generation->sequence = big_u32(header + 12);
-    generation->salt[0] = big_u32(header + 16);
-    generation->salt[1] = big_u32(header + 20);
+    generation->sequence = get_u32_big(header + 12);
+    generation->salt[0] = get_u32_big(header + 16);
+    generation->salt[1] = get_u32_big(header + 20);
     return true;
 }

@@ -164,7 +164,7 @@ return {
     "own_term_applied = host->role == RAFT_LEADER && `host->apply->term == host->term`", "(ON || ...)" },
   { "lease_after_transfer", "5: a lease outlives a transfer that was given up",
     "if (raft_transferring(raft) || raft->lease_forgone) return 0;", "if (!ON || raft_transferring(raft)) ..." },
-  { "lease_in_transfer", "6: a lease answers while leadership is handed over",
+  { "lease_in_transfer", "6: a lease answers while leadership is transferred",
     "if (raft_transferring(raft) || raft->lease_forgone) return 0;", "if (!ON || !raft_transferring(raft)) ..." },
   { "proposed_too_late", "7: a proposal is appended by one who leads no more",
     "if (`raft->role != RAFT_LEADER`) { bool known = !raft_id_none(&raft->leader);", "!ON && ...",
@@ -196,7 +196,7 @@ return {
     "if (from_nonmember(raft, message)) return ERROR_OK;", "if (!ON) ..." },
   { "transfer_under_load", "32: proposals go on during a transfer, which never ends",
     "if (`raft_transferring(raft)`) { return error_set(raft->error, ERROR_UNAVAILABLE, " ..
-    '"leadership is being handed to %s: try again"', "!ON && ..." },
+    '"leadership is being transferred to %s: try again"', "!ON && ..." },
   { "non_voters_counted", "37: learners count in a quorum",
     "if (`server->role == RAFT_VOTER`) insert(", "ON || ..." },
   { "rejoined_trusted", "38: one who joins again is trusted with its previous log",

@@ -261,7 +261,7 @@ return function(bug)
     c:settle()
     assert.equal("follower", c.a:role())
     local leader = c:leader()
-    assert(leader and leader.id ~= "a", "it hands over as it goes") -- no time has passed
+    assert(leader and leader.id ~= "a", "it transfers leadership as it goes") -- no time has passed
     c:advance(10 * T)
     assert.same({ "follower", leader:status().term }, { c.a:role(), c:leader():status().term })
   end)

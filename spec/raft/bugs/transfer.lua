@@ -57,7 +57,7 @@ return function(bug)
     assert.same({ "follower", 1 }, { c.b:role(), c.b:status().term })
   end)
 
-  bug(6, "while leadership is handed over no lease answers", { "lease_in_transfer" }, function()
+  bug(6, "while leadership is transferred no lease answers", { "lease_in_transfer" }, function()
     local c = led { leases = true }
     assert.equal("ok", (c.a:transfer "b"))
     c:deliver(is_timeout_now)

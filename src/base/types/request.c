@@ -147,7 +147,7 @@ enum error_code http_check_charset(struct slice content_type, struct error *erro
     size_t end = at;
     while (end < content_type.size && memchr("\"; \t", text[end], 4) == NULL) end++;
     for (size_t i = 0; i < sizeof fine / sizeof *fine; i++) {
-        if (end - at == strlen(fine[i]) && strncasecmp(text + at, fine[i], end - at) == 0) return ERROR_OK;
+        if (slice_is_word(slice_of(text + at, end - at), fine[i])) return ERROR_OK;
     }
     struct slice shown = utf8_for_message(slice_of(text + at, end - at), 64);
     return error_set(error, ERROR_BAD_REQUEST, "JSON is read as UTF-8, and the content-type says %.*s", (int)shown.size,

@@ -45,7 +45,6 @@ int http_error_status(const struct http_connection *connection, enum error_code 
  * values; for bytes text/html, text/plain or application/octet-stream, by their content), content-length always,
  * connection: close when !keep_alive. Header values with control characters are dropped with the header. */
 void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive, bool head_only);
-bool http_is(struct slice name, const char *text); /* compares without regard to case */
 /* Appends the headers that let a page of another origin read an answer (Fetch standard, CORS protocol). Null: none. */
 void http_write_origin(struct buffer *out, const char *origin);
 /* Appends a response with the body {"error": {"code", "message"}}. */

@@ -103,8 +103,8 @@ static const char *fill_headers(struct http_connection *connection)
 /* Returns what is wrong with a content encoding, or null. "identity" means none. */
 static const char *check_encoding(struct http_connection *connection, struct slice encoding)
 {
-    if (http_is(encoding, "identity")) return NULL;
-    if (!connection->gzipped && (http_is(encoding, "gzip") || http_is(encoding, "x-gzip"))) {
+    if (slice_is_word(encoding, "identity")) return NULL;
+    if (!connection->gzipped && (slice_is_word(encoding, "gzip") || slice_is_word(encoding, "x-gzip"))) {
         connection->gzipped = true;
         return NULL;
     }
@@ -121,17 +121,17 @@ static const char *check_head(struct http_connection *connection)
     unsigned hosts = 0, lengths = 0, encodings = 0;
     for (size_t i = 0; i < connection->span_count; i++) {
         const struct http_header *header = &connection->headers[i];
-        if (http_is(header->name, "host")) {
+        if (slice_is_word(header->name, "host")) {
             hosts++;
-        } else if (http_is(header->name, "content-length")) {
+        } else if (slice_is_word(header->name, "content-length")) {
             lengths++;
-        } else if (http_is(header->name, "transfer-encoding")) {
-            if (!http_is(header->value, "chunked")) return "only the transfer encoding \"chunked\" is understood";
+        } else if (slice_is_word(header->name, "transfer-encoding")) {
+            if (!slice_is_word(header->value, "chunked")) return "only the transfer encoding \"chunked\" is understood";
             encodings++;
-        } else if (http_is(header->name, "content-encoding")) {
+        } else if (slice_is_word(header->name, "content-encoding")) {
             const char *wrong = check_encoding(connection, header->value);
             if (wrong) return wrong;
-        } else if (http_is(header->name, "expect") && http_is(header->value, "100-continue")) {
+        } else if (slice_is_word(header->name, "expect") && slice_is_word(header->value, "100-continue")) {
             connection->expects_continue = parser->http_minor >= 1;
         }
     }
@@ -283,7 +283,7 @@ static int decompress_body(struct http_connection *connection)
     size_t kept = 0;
     for (size_t i = 0; i < connection->request.header_count; i++) {
         struct slice name = connection->headers[i].name;
-        if (!http_is(name, "content-encoding") && !http_is(name, "content-length"))
+        if (!slice_is_word(name, "content-encoding") && !slice_is_word(name, "content-length"))
             connection->headers[kept++] = connection->headers[i];
     }
     connection->request.header_count = kept;

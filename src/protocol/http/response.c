@@ -56,14 +56,10 @@ static const char *type_of(struct slice body)
     return "text/plain; charset=utf-8";
 }
 
-bool http_is(struct slice name, const char *text)
-{
-    return name.size == strlen(text) && strncasecmp((const char *)name.data, text, name.size) == 0;
-}
-
 static bool is_framing_header(struct slice name)
 {
-    return http_is(name, "content-length") || http_is(name, "transfer-encoding") || http_is(name, "connection");
+    return slice_is_word(name, "content-length") || slice_is_word(name, "transfer-encoding") ||
+           slice_is_word(name, "connection");
 }
 
 void http_write_origin(struct buffer *out, const char *origin)
@@ -77,7 +73,7 @@ static void write_headers(struct buffer *out, const struct http_response *respon
     for (size_t i = 0; i < response->header_count; i++) {
         const struct http_header *header = &response->headers[i];
         if (!http_header_is_valid(header) || is_framing_header(header->name)) continue;
-        has_type = has_type || http_is(header->name, "content-type");
+        has_type = has_type || slice_is_word(header->name, "content-type");
         buffer_append_slice(out, header->name);
         buffer_append_text(out, ": ");
         buffer_append_slice(out, header->value);

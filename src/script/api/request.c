@@ -33,8 +33,7 @@ static void add_header(lua_State *L, int flat, int name, int value)
                    "control character",
                    lua_tostring(L, name));
     for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
-        if (header.name.size == strlen(own[i]) && strncasecmp(lua_tostring(L, name), own[i], header.name.size) == 0)
-            luaL_error(L, "the header %s is set by the node: leave it out", own[i]);
+        if (slice_is_word(header.name, own[i])) luaL_error(L, "the header %s is set by the node: leave it out", own[i]);
     }
     lua_rawseti(L, flat, count + 2);
 }

@@ -27,11 +27,6 @@ size_t redis_bytes_max(const struct redis_client *client)
 
 /* ---- words ---- */
 
-bool redis_is(struct slice word, const char *name)
-{
-    return word.size == strlen(name) && strncasecmp((const char *)word.data, name, word.size) == 0;
-}
-
 const char *redis_name(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX])
 {
     memset(name, 0, FSM_REDIS_NAME_MAX);
@@ -63,7 +58,7 @@ const struct redis_command *redis_own_row(const struct redis *redis, const char 
 
 void redis_other_subcommand(struct redis_call *call, const char *command, const char *known)
 {
-    if (redis_is(call->words[1], "HELP"))
+    if (slice_is_word(call->words[1], "HELP"))
         resp_status(&call->out, known);
     else
         resp_error(&call->out, "ERR unknown subcommand '%.*s'. Try %s HELP.", SHOWN(call->words[1]), command);

@@ -244,7 +244,7 @@ static void queue_own(struct redis_call *call, const struct redis_command *own)
     struct redis_queue *queued = &call->client->queued;
     int64_t number;
     if (!may_queue(call)) return;
-    if (redis_is(call->words[0], "SELECT") && slice_integer(call->words[1], &number) && number >= 0 &&
+    if (slice_is_word(call->words[0], "SELECT") && slice_integer(call->words[1], &number) && number >= 0 &&
         number < REDIS_DATABASES)
         queued->database = (unsigned)number;
     mp_write_u64(&queued->own.bytes, queued->requests.count);
@@ -367,9 +367,9 @@ static void auth(struct redis_call *call)
 static bool hello_options(struct redis_call *call)
 {
     for (size_t i = 2; i < call->count; i += 2) {
-        if (redis_is(call->words[i], "AUTH") && i + 2 < call->count) {
+        if (slice_is_word(call->words[i], "AUTH") && i + 2 < call->count) {
             if (!authenticate(call, call->words[++i + 1])) return false;
-        } else if (!redis_is(call->words[i], "SETNAME") || i + 1 == call->count) {
+        } else if (!slice_is_word(call->words[i], "SETNAME") || i + 1 == call->count) {
             resp_error(&call->out, "ERR Syntax error in HELLO option '%.*s'", SHOWN(call->words[i]));
             return false;
         } else if (!redis_set_name(call, call->words[i + 1])) {
@@ -430,7 +430,7 @@ static void quit(struct redis_call *call)
 
 static void readonly(struct redis_call *call)
 {
-    call->client->stale = redis_is(call->words[0], "READONLY");
+    call->client->stale = slice_is_word(call->words[0], "READONLY");
     ok(call);
 }
 

@@ -30,19 +30,19 @@ void info_client(struct redis_call *call)
 {
     const struct redis_client *client = call->client;
     struct slice what = call->words[1];
-    bool all = redis_is(what, "LIST"), bare = call->count == 2;
-    if (redis_is(what, "ID") && bare) {
+    bool all = slice_is_word(what, "LIST"), bare = call->count == 2;
+    if (slice_is_word(what, "ID") && bare) {
         resp_integer(&call->out, (int64_t)client->id);
-    } else if (redis_is(what, "GETNAME") && bare) {
+    } else if (slice_is_word(what, "GETNAME") && bare) {
         if (client->name != NULL)
             resp_text(&call->out, client->name);
         else
             resp_null(&call->out);
-    } else if (redis_is(what, "SETNAME") && call->count == 3) {
+    } else if (slice_is_word(what, "SETNAME") && call->count == 3) {
         if (redis_set_name(call, call->words[2])) resp_status(&call->out, "OK");
-    } else if (redis_is(what, "SETINFO") && call->count == 4) {
+    } else if (slice_is_word(what, "SETINFO") && call->count == 4) {
         resp_status(&call->out, "OK");
-    } else if ((all || redis_is(what, "INFO")) && bare) {
+    } else if ((all || slice_is_word(what, "INFO")) && bare) {
         struct buffer text = {0};
         const struct connection *at;
         LIST_FOREACH (at, &client->redis->server->connections.all, link) {
@@ -86,7 +86,7 @@ void info_command(struct redis_call *call)
     if (call->count == 1) {
         resp_head(&call->out, RESP_ARRAY, count + apps);
         buffer_append_slice(call->out.out, buffer_slice(&described));
-    } else if (call->count == 2 && redis_is(call->words[1], "COUNT")) {
+    } else if (call->count == 2 && slice_is_word(call->words[1], "COUNT")) {
         resp_integer(&call->out, (int64_t)(count + apps));
     } else {
         redis_other_subcommand(call, "COMMAND", "COUNT");
@@ -103,7 +103,7 @@ void info_config(struct redis_call *call)
     const size_t count = sizeof rows / sizeof *rows;
     bool asked[sizeof rows / sizeof *rows] = {0};
     size_t found = 0;
-    if (!redis_is(call->words[1], "GET") || call->count < 3) {
+    if (!slice_is_word(call->words[1], "GET") || call->count < 3) {
         resp_error(&call->out, "ERR only CONFIG GET is supported: `moonclave config` changes settings");
         return;
     }
@@ -124,8 +124,8 @@ __attribute__((format(printf, 4, 5))) static void info_section(const struct redi
     bool asked = call->count == 1;
     for (size_t i = 1; i < call->count; i++) {
         struct slice word = call->words[i];
-        asked |=
-            redis_is(word, name) || redis_is(word, "all") || redis_is(word, "default") || redis_is(word, "everything");
+        asked |= slice_is_word(word, name) || slice_is_word(word, "all") || slice_is_word(word, "default") ||
+                 slice_is_word(word, "everything");
     }
     va_list arguments;
     va_start(arguments, format);
@@ -171,6 +171,6 @@ void info_wait(struct redis_call *call)
     host_members(server->host, &server->scratch);
     struct mp_reader reader = mp_reader_of(buffer_slice(&server->scratch));
     for (mp_read_array(&reader, &count); count > 0 && mp_skip(&reader, &member); count--)
-        voters += mp_get_string(member, "role", &role) && redis_is(role, "voter");
+        voters += mp_get_string(member, "role", &role) && slice_is_word(role, "voter");
     resp_integer(&call->out, voters / 2);
 }

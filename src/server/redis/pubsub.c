@@ -203,7 +203,7 @@ void pubsub_change_remote(struct redis *redis, uint64_t peer, bool added, bool p
 void pubsub_subscribe(struct redis_call *call)
 {
     struct redis_client *client = call->client;
-    struct subscription wanted = {.pattern = redis_is(call->words[0], "PSUBSCRIBE"), .client = client};
+    struct subscription wanted = {.pattern = slice_is_word(call->words[0], "PSUBSCRIBE"), .client = client};
     if (client->awaited != AWAIT_DONE) {
         redis_await(call);
         return;
@@ -226,7 +226,7 @@ void pubsub_unsubscribe(struct redis_call *call)
 {
     struct redis_client *client = call->client;
     struct redis *redis = client->redis;
-    struct subscription wanted = {.pattern = redis_is(call->words[0], "PUNSUBSCRIBE"), .client = client};
+    struct subscription wanted = {.pattern = slice_is_word(call->words[0], "PUNSUBSCRIBE"), .client = client};
     const char *what = wanted.pattern ? "punsubscribe" : "unsubscribe";
     if (call->count == 1) remove_all(redis, wanted, call, what);
     if (call->count == 1 && call->out.out->size == 0) confirm(call, what, NULL, client->subscriptions);
@@ -260,13 +260,13 @@ void pubsub_describe(struct redis_call *call)
     size_t patterns = first_pattern(redis);
     if (!redis->server->caught_up) { /* it has just started, and may not have heard from the other nodes */
         redis_await(call);
-    } else if (redis_is(call->words[1], "CHANNELS") && call->count <= 3) {
+    } else if (slice_is_word(call->words[1], "CHANNELS") && call->count <= 3) {
         const struct slice *pattern = call->count == 3 ? &call->words[2] : NULL;
         resp_head(&call->out, RESP_ARRAY, list_names(redis, 0, patterns, pattern, NULL));
         list_names(redis, 0, patterns, pattern, &call->out);
-    } else if (redis_is(call->words[1], "NUMPAT") && call->count == 2) {
+    } else if (slice_is_word(call->words[1], "NUMPAT") && call->count == 2) {
         resp_integer(&call->out, (int64_t)list_names(redis, patterns, redis->subscription_count, NULL, NULL));
-    } else if (redis_is(call->words[1], "NUMSUB")) {
+    } else if (slice_is_word(call->words[1], "NUMSUB")) {
         resp_head(&call->out, RESP_ARRAY, 2 * (call->count - 2));
         for (size_t i = 2; i < call->count; i++) {
             const struct subscription wanted = {.name = call->words[i]};

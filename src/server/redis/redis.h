@@ -143,7 +143,6 @@ struct redis_command {
 /* ---- call.c ---- */
 struct resp_writer redis_writer(struct redis_client *client); /* writes to the connection, ahead of the steps */
 size_t redis_bytes_max(const struct redis_client *client);    /* of one call */
-bool redis_is(struct slice word, const char *name);           /* compares without regard to case */
 /* Returns `name`, which is the word in one case, filled up with zeros. It is empty if the word is too long. */
 const char *redis_name(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX]);
 /* Look up an upper-case name from redis_name among the commands of the app, or of the node. Null: there is none. */

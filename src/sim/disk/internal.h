@@ -46,8 +46,6 @@ void snapshots_begin(struct sim_node *node);                                  /*
 void snapshots_crash(struct sim_node *node);
 void snapshots_deinit(struct sim_snapshots *snapshots);
 bool snapshots_rot(struct sim_node *node); /* false: there is no complete file to damage */
-struct sim_file *snapshot_file(struct sim_snapshots *snapshots, enum sim_file_use use); /* the first one, or null */
-struct sim_file *snapshot_file_at(struct sim_snapshots *snapshots, raft_index index);   /* a complete one, or null */
 
 /* ---- switch.c ---- */
 

@@ -55,6 +55,25 @@ void disk_note_snapshot(struct sim_node *node, const struct host_snapshot_job *j
         snapshot_job_push(node, copy);
 }
 
+/* Returns the first file with this use, or null. */
+static struct sim_file *snapshot_file(struct sim_snapshots *snapshots, enum sim_file_use use)
+{
+    for (int i = 0; i < SIM_FILES; i++) {
+        if (snapshots->files[i].use == use) return &snapshots->files[i];
+    }
+    return NULL;
+}
+
+/* Returns the complete snapshot with this index, or null. */
+static struct sim_file *snapshot_file_at(struct sim_snapshots *snapshots, raft_index index)
+{
+    for (int i = 0; i < SIM_FILES; i++) {
+        struct sim_file *file = &snapshots->files[i];
+        if (file->use == FILE_COMPLETE && file->meta.index == index) return file;
+    }
+    return NULL;
+}
+
 static struct sim_file *file_whole(struct sim_snapshots *snapshots, const struct raft_snapshot_meta *meta)
 {
     struct sim_file *file = meta->index > 0 ? snapshot_file_at(snapshots, meta->index) : NULL;
@@ -408,23 +427,6 @@ struct host_snapshot_job *snapshot_job_copy(const struct host_snapshot_job *job)
 }
 
 /* ---- files ---- */
-
-struct sim_file *snapshot_file(struct sim_snapshots *snapshots, enum sim_file_use use)
-{
-    for (int i = 0; i < SIM_FILES; i++) {
-        if (snapshots->files[i].use == use) return &snapshots->files[i];
-    }
-    return NULL;
-}
-
-struct sim_file *snapshot_file_at(struct sim_snapshots *snapshots, raft_index index)
-{
-    for (int i = 0; i < SIM_FILES; i++) {
-        struct sim_file *file = &snapshots->files[i];
-        if (file->use == FILE_COMPLETE && file->meta.index == index) return file;
-    }
-    return NULL;
-}
 
 void meta_free(struct raft_snapshot_meta *meta)
 {

@@ -235,7 +235,7 @@ static bool move_entry(void *context, raft_index index, const struct raft_entry 
 {
     struct move *move = context;
     if (!entry) {
-        store_fail_entry(move->store, index, damage, NULL);
+        store_fail_entry(move->store, index, damage);
         return false;
     }
     move->result = store_insert(move->store, entry);
