@@ -4,7 +4,6 @@
 #include "base/msgpack/mp.h"
 
 #include <stdlib.h>
-#include <string.h>
 
 /* One name=value of a query. `order` preserves the order of equal names. */
 struct pair {

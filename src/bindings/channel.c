@@ -29,7 +29,6 @@
  *
  * A channel that the other side has closed keeps the answers that have been read.
  */
-#include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -39,7 +38,6 @@
 #include "protocol/wire/rpc.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <math.h>
 #include <netdb.h>
 #include <netinet/tcp.h>

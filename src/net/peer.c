@@ -20,7 +20,6 @@
 
 #include <assert.h>
 #include <stdio.h>
-#include <string.h>
 
 #define BACKOFF_MS_MIN  20
 #define BACKOFF_MS_MAX  1000

@@ -13,8 +13,6 @@
 #include <assert.h>
 #include <netinet/tcp.h>
 #include <poll.h>
-#include <stdio.h>
-#include <string.h>
 
 #define KEEP_CAPACITY_MAX (64 * 1024) /* larger buffers are freed when they are empty */
 #define READ_MORE         (64 * 1024)

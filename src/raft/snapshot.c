@@ -18,7 +18,6 @@
 #include "base/memory.h"
 
 #include <assert.h>
-#include <string.h>
 
 static bool is_being_sent(const struct raft *raft, raft_index index)
 {

@@ -2,7 +2,6 @@
 #include "raft/types.h"
 
 #include <assert.h>
-#include <string.h>
 
 /* The bytes after the text are zero too, so that ids may be hashed and compared as memory. */
 struct raft_id raft_id_of(const char *text)

@@ -1,7 +1,6 @@
 /* See library.h. */
 #include "script/library.h"
 
-#include "base/msgpack/mp.h"
 #include "script/bundle.h"
 #include "script/values.h"
 

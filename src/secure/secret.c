@@ -1,8 +1,6 @@
 /* See secret.h. */
 #include "secure/secret.h"
 
-#include "base/memory.h"
-
 #include <assert.h>
 #include <errno.h>
 #include <fcntl.h>

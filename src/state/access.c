@@ -1,7 +1,6 @@
 /* Reading, building and referencing tables: state.h. */
 #include "state/internal.h"
 
-#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 

@@ -10,9 +10,6 @@
  */
 #include "state/internal.h"
 
-#include <assert.h>
-#include <string.h>
-
 #define NODE_MAX       32
 #define NODE_FIRST     4
 #define SPILL_FREE_MIN 4 /* a neighbour with fewer free entries takes no items */

@@ -8,8 +8,6 @@
 
 #include "base/memory.h"
 
-#include <string.h>
-
 struct found {
     struct state_key key;
     struct state_slot slot; /* NIL: no such key */

@@ -1,8 +1,6 @@
 /* Encoding the tree as canonical msgpack, and reading single keys and values. VALUE_DEPTH_MAX bounds the recursion. */
 #include "state/internal.h"
 
-#include <assert.h>
-
 void state_encode(const struct state_table *table, struct buffer *out)
 {
     state_encode_within(table, out, SIZE_MAX);

@@ -7,8 +7,6 @@
 
 #include "base/hash.h"
 
-#include <assert.h>
-
 /* Arbitrary odd numbers that separate the types. */
 #define INTEGER_KEY 0x9e3779b97f4a7c15u
 #define TABLE_PATH  0xc2b2ae3d27d4eb4fu

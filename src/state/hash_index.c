@@ -15,9 +15,6 @@
 #include "base/hash.h"
 #include "base/memory.h"
 
-#include <assert.h>
-#include <string.h>
-
 #define SLOTS         7
 #define BUCKETS_FIRST 8
 #define MOVED         4  /* old buckets emptied with each change */

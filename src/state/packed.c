@@ -4,9 +4,6 @@
  */
 #include "state/internal.h"
 
-#include <assert.h>
-#include <string.h>
-
 #define HEAD_MAX 9 /* bytes of msgpack for a number, or before a string */
 
 _Static_assert(STATE_FIELDS_MAX <= 15, "packed_read expects a head of one byte");

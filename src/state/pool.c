@@ -11,8 +11,6 @@
 
 #include "base/memory.h"
 
-#include <assert.h>
-
 #if defined __SANITIZE_ADDRESS__
 #define SANITIZED true
 #elif defined __has_feature

@@ -7,8 +7,6 @@
 #include "base/memory.h"
 #include "state/internal.h"
 
-#include <assert.h>
-
 #define READS_MAX  16384 /* a reader with more depends on anything */
 #define PREFIX_MAX 63    /* bytes; a longer prefix is cut */
 #define SLOTS_MIN  64

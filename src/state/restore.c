@@ -9,8 +9,6 @@
 
 #include "base/memory.h"
 
-#include <assert.h>
-
 /* A table that is being read. */
 struct reading {
     struct state_table *table;

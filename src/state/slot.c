@@ -1,9 +1,6 @@
 /* Stored values: a slot owns what it refers to. An item is a key and its slot in one allocation. See internal.h. */
 #include "state/internal.h"
 
-#include <assert.h>
-#include <string.h>
-
 #define INSIDE_MAX 384 /* bytes of a record in its item; the sizes of larger ones vary too much */
 #define UNUSED_MAX 128 /* unused bytes that an item may have beside its record */
 

@@ -16,9 +16,6 @@
 
 #include "base/memory.h"
 
-#include <assert.h>
-#include <string.h>
-
 #define ITEM_WORK   32u
 #define LONG_STRING 65536u
 

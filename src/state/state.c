@@ -14,9 +14,6 @@
 
 #include "base/memory.h"
 
-#include <assert.h>
-#include <string.h>
-
 #define UNDO_RECORDS_KEPT 1024 /* records; a larger undo log is freed when its transaction ends */
 
 enum record_kind { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_DECIDE, RECORD_ROOT, RECORD_SYSTEM_ROOT };

@@ -6,9 +6,6 @@
 
 #include "base/memory.h"
 
-#include <assert.h>
-#include <string.h>
-
 #define ARRAY_FIRST 4
 
 static const struct state_slot nothing = {.type = STATE_NIL};

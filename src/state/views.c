@@ -9,8 +9,6 @@
  */
 #include "state/internal.h"
 
-#include <assert.h>
-
 #define WAITING_PACKED 16 /* tables that waited for a snapshot and are packed in one call */
 
 struct pack_entry {

@@ -7,7 +7,6 @@
 #include "store/internal.h"
 
 #include <errno.h>
-#include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 

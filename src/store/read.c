@@ -4,8 +4,6 @@
 #include "base/memory.h"
 #include "raft/entry.h"
 
-#include <string.h>
-
 void store_entries_keep(struct store_entries *entries, const struct raft_entry *entry)
 {
     entries->entries = memory_grow(entries->entries, entries->count, &entries->capacity, sizeof *entries->entries);

@@ -10,7 +10,6 @@
 #include "node/disk/retention.h"
 #include "raft/entry.h"
 #include "raft/snapshot_meta.h"
-#include "store/snapshot/snapshot.h"
 
 #include <assert.h>
 #include <inttypes.h>

@@ -17,7 +17,6 @@
 
 #include "base/memory.h"
 
-#include <assert.h>
 #include <http_parser.h>
 #include <string.h>
 #include <zlib.h>

@@ -1,7 +1,6 @@
 /* Collects the facts for lua/moonclave/api/openapi.lua. The call is protected: the outline comes from a worker. */
 #include "script/api/internal.h"
 
-#include "base/msgpack/mp.h"
 #include "script/bundle.h"
 #include "script/fsm/fsm.h"
 #include "script/fsm/internal.h"

@@ -12,7 +12,6 @@
 #include "script/values.h"
 
 #include <lauxlib.h>
-#include <string.h>
 
 /* ---- what a handler returns ---- */
 

@@ -7,7 +7,6 @@
 
 #include "base/msgpack/mp.h"
 #include "script/sandbox/write_guards/census.h"
-#include "script/values.h"
 #include "state/readers.h"
 
 #define BYTES_MAX ((uint64_t)1 << 40) /* This is above every limit. Larger sums are cut to it. */

@@ -1,7 +1,6 @@
 /* Routes an HTTP request: to a static file, to a route of the app's api.lua, or to one of the node's operations. */
 #include "base/msgpack/mp.h"
 #include "base/uri.h"
-#include "protocol/http/http.h"
 #include "protocol/http/json.h"
 #include "script/api/api.h"
 #include "server/http/connection.h"

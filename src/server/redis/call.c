@@ -7,7 +7,6 @@
 #include <assert.h>
 #include <ctype.h>
 #include <stdlib.h>
-#include <strings.h>
 
 #define BATCH_HEAD_BYTES 64
 

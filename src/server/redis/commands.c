@@ -4,7 +4,6 @@
  */
 #include "server/redis/redis.h"
 
-#include "base/types/batch.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 

@@ -4,7 +4,6 @@
  */
 #include "store/internal.h"
 
-#include "base/memory.h"
 #include "raft/entry.h"
 #include "store/snapshot/file.h"
 

@@ -6,7 +6,6 @@
 #include "store/inspect/vfs_overlay.h"
 #include "store/walscan.h"
 
-#include <stdio.h>
 #include <string.h>
 
 /* ---- opening ---- */

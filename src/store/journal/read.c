@@ -11,7 +11,6 @@
 #include "raft/entry.h"
 
 #include <assert.h>
-#include <string.h>
 
 /* ---- where an entry is ---- */
 
