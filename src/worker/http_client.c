@@ -180,10 +180,9 @@ static void set_request(struct transfer *transfer, struct slice options)
 {
     CURL *easy = transfer->easy;
     struct slice value = {0};
-    uint32_t count = 0;
-    mp_map_get(options, "headers", &value);
-    struct mp_reader lines = mp_reader_of(value);
-    for (mp_read_array(&lines, &count); count > 0 && mp_read_string(&lines, &value); count--)
+    struct mp_reader lines;
+    for (uint32_t count = mp_get_array(options, "headers", &lines); count > 0 && mp_read_string(&lines, &value);
+         count--)
         transfer->headers = curl_slist_append(transfer->headers, terminated(value));
     curl_easy_setopt(easy, CURLOPT_HTTPHEADER, transfer->headers);
     if (mp_get_string(options, "url", &value)) curl_easy_setopt(easy, CURLOPT_URL, terminated(value));

@@ -130,6 +130,8 @@ bool mp_get_u64(struct slice map, const char *key, uint64_t *value);
 bool mp_get_string(struct slice map, const char *key, struct slice *value);
 /* Copies the string under `key` as slice_to_text does. Returns false if there is none, or if it cannot be copied. */
 bool mp_get_text(struct slice map, const char *key, char *out, size_t size);
+/* Returns the length of the array under `key`, and a reader of its elements. A missing array counts as empty. */
+uint32_t mp_get_array(struct slice map, const char *key, struct mp_reader *elements);
 bool mp_is_true(struct slice map, const char *key); /* Returns whether the map has `true` under `key`. */
 /* Copies a valid map, with `text` in place of the values of `keys`, a list such as "address, name". */
 void mp_write_masked(struct buffer *out, struct slice map, const char *keys, const char *text);

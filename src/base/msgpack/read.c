@@ -272,6 +272,16 @@ bool mp_get_text(struct slice map, const char *key, char *out, size_t size)
     return mp_get_string(map, key, &text) && slice_to_text(text, out, size);
 }
 
+uint32_t mp_get_array(struct slice map, const char *key, struct mp_reader *elements)
+{
+    struct slice found;
+    uint32_t count;
+    *elements = mp_reader_of(mp_map_get(map, key, &found) ? found : (struct slice){0});
+    if (mp_read_array(elements, &count)) return count;
+    *elements = (struct mp_reader){0};
+    return 0;
+}
+
 bool mp_is_true(struct slice map, const char *key)
 {
     struct slice value;

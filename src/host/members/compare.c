@@ -185,14 +185,11 @@ void compare_choose(struct host *host, struct waiter *waiter, const char *id)
 /* Goes back from the index of the question to the entry at which the two states diverged. */
 static void trace_back(const struct host *host, struct comparison *comparison, struct slice note)
 {
-    struct slice history = {0};
+    struct mp_reader reader;
     uint64_t ours, theirs;
-    uint32_t count;
     comparison->differs = host->divergence->asked;
     comparison->exact = false;
-    if (!mp_map_get(note, "history", &history)) return;
-    struct mp_reader reader = mp_reader_of(history);
-    if (!mp_read_array(&reader, &count)) return;
+    mp_get_array(note, "history", &reader);
     while (!comparison->exact && mp_read_u64(&reader, &theirs) && hash_at(host, comparison->differs - 1, &ours)) {
         comparison->exact = ours == theirs;
         if (!comparison->exact) comparison->differs--;

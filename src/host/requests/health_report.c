@@ -155,15 +155,6 @@ void health_report_write(const struct health_report *report, struct buffer *out)
     mp_put_text(&map, "why", report->problem_count > 0 ? first_reason(report)->code : "");
 }
 
-static uint32_t list_of(struct slice map, const char *key, struct mp_reader *reader)
-{
-    struct slice value;
-    uint32_t count = 0;
-    if (!mp_map_get(map, key, &value)) return 0;
-    *reader = mp_reader_of(value);
-    return mp_read_array(reader, &count) ? count : 0;
-}
-
 bool health_report_read(struct slice value, struct health_report *report)
 {
     struct mp_reader reader;
@@ -176,7 +167,7 @@ bool health_report_read(struct slice value, struct health_report *report)
     mp_get_text(value, "version", report->version, sizeof report->version);
     mp_get_u64(value, "leaderless_ms", &report->leaderless_ms);
     mp_get_u64(value, "wall_ms", &report->wall_ms);
-    uint32_t count = list_of(value, "servers", &reader);
+    uint32_t count = mp_get_array(value, "servers", &reader);
     for (; count > 0 && report->server_count < HEALTH_SERVERS_MAX && mp_skip(&reader, &item); count--) {
         struct health_server *server = &report->servers[report->server_count++];
         mp_get_text(item, "id", server->id, sizeof server->id);
@@ -184,7 +175,7 @@ bool health_report_read(struct slice value, struct health_report *report)
         server->good = mp_is_true(item, "good");
         server->votes = mp_is_true(item, "votes");
     }
-    count = list_of(value, "problems", &reader);
+    count = mp_get_array(value, "problems", &reader);
     for (; count > 0 && report->problem_count < HEALTH_PROBLEMS_MAX && mp_skip(&reader, &item); count--) {
         struct health_problem *problem = &report->problems[report->problem_count++];
         mp_get_text(item, "code", problem->code, sizeof problem->code);

@@ -118,22 +118,18 @@ static bool throw_dice(struct sim *sim, bool admission, struct buffer *actions, 
 /* In the end every server is admitted and promoted. */
 static void admit_and_promote(struct slice view, bool admission, struct buffer *actions)
 {
-    struct slice servers = {0}, server, text, id;
+    struct slice server, id;
     struct buffer list = {0};
-    uint32_t count = 0, wanted = 0;
+    uint32_t wanted = 0;
     if (admission) {
         mp_write_array(actions, 1);
         write_action(actions, "admit", "learner");
         return;
     }
-    mp_map_get(view, "servers", &servers);
-    struct mp_reader reader = mp_reader_of(servers);
-    mp_read_array(&reader, &count);
+    struct mp_reader reader;
+    uint32_t count = mp_get_array(view, "servers", &reader);
     for (uint32_t i = 0; i < count && mp_skip(&reader, &server); i++) {
-        bool promotable = false;
-        if (!mp_map_get(server, "promotable", &text) || !mp_map_get(server, "id", &id)) continue;
-        mp_read_boolean(&(struct mp_reader){text.data, text.data + text.size}, &promotable);
-        if (!promotable) continue;
+        if (!mp_is_true(server, "promotable") || !mp_map_get(server, "id", &id)) continue;
         mp_write_array(&list, 2);
         mp_write_text(&list, "promote");
         mp_write_raw(&list, id);
