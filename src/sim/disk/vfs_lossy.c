@@ -283,10 +283,10 @@ static void overlay(uint8_t *data, uint64_t from, uint64_t size, uint64_t at, st
     if (first < end) memcpy(data + (first - from), bytes.data + (first - at), (size_t)(end - first));
 }
 
-bool vfs_lossy_damage(struct vfs_lossy *disk, const char *name, uint64_t at, struct slice bytes)
+void vfs_lossy_damage(struct vfs_lossy *disk, const char *name, uint64_t at, struct slice bytes)
 {
     struct lossy_file *file = lossy_find(disk, name);
-    if (!file) return false;
+    if (!file) return;
     overlay(file->content.data, 0, file->content.size, at, bytes);
     overlay(file->durable.data, 0, file->durable.size, at, bytes);
     for (size_t i = 0; i < file->change_count; i++) {
@@ -294,7 +294,6 @@ bool vfs_lossy_damage(struct vfs_lossy *disk, const char *name, uint64_t at, str
         uint8_t *data = file->unsynced.data;
         if (!change->truncate) overlay(data + change->bytes_at, change->at, change->size, at, bytes);
     }
-    return true;
 }
 
 bool vfs_lossy_file_remove(struct vfs_lossy *disk, const char *name)

@@ -61,8 +61,8 @@ bool vfs_lossy_file_read(const struct vfs_lossy *disk, const char *name, struct 
 void vfs_lossy_file_write(struct vfs_lossy *disk, const char *name, struct slice content);
 bool vfs_lossy_file_remove(struct vfs_lossy *disk, const char *name); /* durably */
 /* Replaces bytes of a file, both durable and unsynced ones; nothing else becomes durable. Bytes past the end are
- * ignored. false: there is no such file. */
-bool vfs_lossy_damage(struct vfs_lossy *disk, const char *name, uint64_t at, struct slice bytes);
+ * ignored, and so is a file that does not exist. */
+void vfs_lossy_damage(struct vfs_lossy *disk, const char *name, uint64_t at, struct slice bytes);
 
 /* SQLite's own random numbers (salts, nonces) come from one stream for the whole process, seeded by the default VFS.
  * Called before a call of the store, this seeds them from this disk, so that what is written depends on nothing else.

@@ -14,7 +14,6 @@
 struct check {
     struct store_inspection *inspection;
     const struct store_inspector *inspector;
-    size_t found;
     uint64_t done;      /* bytes checked, approximately */
     uint64_t row_bytes; /* of rows: they make up almost all of a database */
 
@@ -37,7 +36,6 @@ find(struct check *check, enum store_part part, enum error_code code, const char
     va_start(arguments, format);
     vsnprintf(finding.text, sizeof finding.text, format, arguments);
     va_end(arguments);
-    check->found++;
     if (check->inspector->found) check->inspector->found(check->inspector->context, &finding);
 }
 
@@ -251,7 +249,7 @@ static void check_meta(struct check *check)
         find(check, STORE_PART_BASE, ERROR_CORRUPT, file, 0, 0, "the log begins after its snapshot");
 }
 
-size_t store_inspect_check(struct store_inspection *inspection, const struct store_inspector *inspector)
+void store_inspect_check(struct store_inspection *inspection, const struct store_inspector *inspector)
 {
     struct check check = {.inspection = inspection, .inspector = inspector};
     const struct store *store = inspection->store;
@@ -271,5 +269,4 @@ size_t store_inspect_check(struct store_inspection *inspection, const struct sto
              inspection->database.text);
     }
     check_snapshot(&check);
-    return check.found;
 }

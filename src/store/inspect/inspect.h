@@ -72,10 +72,10 @@ struct store_inspector {
     void (*progress)(void *context, uint64_t done, uint64_t total); /* bytes, about */
 };
 
-/* Checks everything. Returns the number of findings. Of similar ones (entries, blocks of a snapshot) the first
+/* Checks everything. Of similar findings (entries, blocks of a snapshot) the first
  * STORE_FINDINGS_ALIKE are reported, then a last one with the number of the others. */
 #define STORE_FINDINGS_ALIKE 8
-size_t store_inspect_check(struct store_inspection *inspection, const struct store_inspector *inspector);
+void store_inspect_check(struct store_inspection *inspection, const struct store_inspector *inspector);
 
 /* Reads the log's rows from `first` to `last`, ascending or descending, until `row` returns false. For a damaged row
  * `entry` is null, and `damage` says what is wrong; otherwise its payload is borrowed for the call. Only the rows are
