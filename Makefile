@@ -227,9 +227,11 @@ format:
 lint: lint-lua lint-c lint-format
 lint-lua:
 	luacheck --quiet lua spec scripts examples
+# cppcheck does not read system headers, and cannot guess these macros of sys/queue.h.
+QUEUE_MACROS = $(foreach kind,LIST TAILQ STAILQ,'-D$(kind)_HEAD(name,type)=struct name { struct type *first; }')
 lint-c:
 	cppcheck --quiet --std=c11 --enable=warning,portability --inline-suppr -Isrc -Ispec \
-	    --suppress=missingIncludeSystem --error-exitcode=1 src spec/native
+	    $(QUEUE_MACROS) --suppress=missingIncludeSystem --error-exitcode=1 src spec/native
 lint-format:
 	@clang-format --dry-run --Werror $(C_FILES)
 

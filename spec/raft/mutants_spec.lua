@@ -9,24 +9,24 @@ local build = os.getenv "MOONCLAVE_MUTANTS_BUILD"
 -- Those of exactly-once, of settings, of disks that do not answer, of the replicated time and of the journal:
 -- mutant, file, how its story's title begins.
 local once = {
-  { "stalled_disk_leads", "host/watch", "hands leadership over after" },
-  { "stalled_disk_campaigns", "host/watch", "does not follow an order to campaign" },
-  { "retry_run_again", "host/sessions", "runs a sequence once" },
-  { "floor_not_kept", "host/sessions", "releases the replies" },
-  { "renewal_forgets", "host/sessions", "releases the replies" },
-  { "body_not_compared", "host/sessions", "refuses a sequence that was used" },
-  { "session_outlives", "host/sessions", "expires at the first entry" },
-  { "keys_by_clock", "host/sessions", "survives a leader's clock" },
-  { "refusal_for_all", "host/retry", "is unknown where its session is gone" },
-  { "fence_ignored", "host/retry", "is refused after a stale leader" },
-  { "fence_any_term", "host/retry", "is refused by a node that leads again" },
-  { "settings_not_passed_on", "host/settings", "change by an entry of these bytes" },
-  { "settings_not_kept", "host/settings", "survive a restart" },
-  { "settings_checked_once", "host/settings", "that were sound one by one" },
-  { "clock_of_leader", "host/clock", "is not what the clock of a new leader shows" },
-  { "clock_stands", "host/clock", "moves on at full speed" },
-  { "clock_jumps", "host/clock", "follows clocks that jump" },
-  { "stamped_unheard", "host/clock", "stamps nothing before" },
+  { "stalled_disk_leads", "host/core/monitor", "hands leadership over after" },
+  { "stalled_disk_campaigns", "host/core/monitor", "does not follow a request to campaign" },
+  { "retry_run_again", "host/replica/sessions", "runs a sequence once" },
+  { "floor_not_kept", "host/replica/sessions", "releases the replies" },
+  { "renewal_forgets", "host/replica/sessions", "releases the replies" },
+  { "body_not_compared", "host/replica/sessions", "refuses a sequence that was used" },
+  { "session_outlives", "host/replica/sessions", "expires at the first entry" },
+  { "keys_by_clock", "host/replica/sessions", "survives a leader's clock" },
+  { "refusal_for_all", "host/requests/retry", "is unknown where its session is gone" },
+  { "fence_ignored", "host/requests/retry", "is refused after a stale leader" },
+  { "fence_any_term", "host/requests/retry", "is refused by a node that leads again" },
+  { "settings_not_passed_on", "host/replica/settings", "change by an entry of these bytes" },
+  { "settings_not_kept", "host/replica/settings", "survive a restart" },
+  { "settings_checked_once", "host/replica/settings", "that were valid one by one" },
+  { "clock_of_leader", "host/replica/clock", "is not what the clock of a new leader shows" },
+  { "clock_stands", "host/replica/clock", "moves on at full speed" },
+  { "clock_jumps", "host/replica/clock", "follows clocks that jump" },
+  { "stamped_unheard", "host/replica/clock", "stamps nothing before" },
   { "store_unsealed", "store/journal", "is refused, with file and offset" },
   { "store_vote_unproven", "store/journal", "does not hide the loss of a vote" },
   { "store_batch_unadopted", "store/journal", "makes a batch durable that a kill" },
@@ -35,7 +35,7 @@ local once = {
 }
 
 -- How many passed and failed; nothing when the process died before it could count. The filter has a dot for each space:
--- not every busted keeps its arguments' blanks together. The build is told to .busted, whose paths come first.
+-- not every busted keeps its arguments' spaces together. The build is told to .busted, whose paths come first.
 local function run_stories(file, title, mutant)
   local filter = title and "--filter=" .. title:gsub("%W", ".") or ""
   local counts = os.tmpname()
@@ -81,8 +81,9 @@ describe("a check that is off #extra", function()
   local known, killed, noticed = known_mutants(), {}, {}
 
   it("is what makes the stories fail: with all of them on they pass in the same build", function()
-    for _, file in ipairs { "raft/bugs", "host/sessions", "host/retry", "host/settings", "host/watch", "host/clock",
-      "store/journal" } do
+    local files = { ["raft/bugs"] = true }
+    for _, story in ipairs(once) do files[story[2]] = true end
+    for file in pairs(files) do
       local passed, failed, output = run_stories(file)
       assert(passed and passed > (file == "raft/bugs" and #bugs.stories or 5) and failed == 0, output)
     end

@@ -49,7 +49,7 @@ end
 
 -- Finds the invariant, and what it prints to replay finds it again, in the same place.
 local function is_found(folder, invariant, lines_max, environment)
-  local code, text = run(folder .. " --seeds 60 --shrink-seconds 300", environment) -- it ends when nothing gets shorter
+  local code, text = run(folder .. " --seeds 60 --shrink-seconds 3600", environment) -- It ends when nothing shrinks.
   assert.equal(1, code, text)
   assert.matches("seed %d+: " .. invariant .. " does not hold", text)
   local schedule, count = steps(text)

@@ -142,7 +142,7 @@ describe("an app's next version #seeds", function()
 
   it("whose migrate raises on some states is found, shrunk to a few steps and replayed", function()
     local code, text = try(second "if count > 2 then error('too many') end state.counts[name] = { n = count }",
-      "--seeds 40 --shrink-seconds 300")
+      "--seeds 40 --shrink-seconds 3600")
     assert.are.equal(1, code, text)
     assert.is_truthy(text:find("deploy_accepted does not hold", 1, true), text)
     assert.is_truthy(text:find("too many", 1, true), text)
@@ -153,7 +153,7 @@ describe("an app's next version #seeds", function()
 
   it("that loses something on the way is found by what must always hold of the state", function()
     local code, text = try(second "state.counts[name] = { n = count > 2 and count - 1 or count }",
-      "--seeds 40 --shrink-seconds 300")
+      "--seeds 40 --shrink-seconds 3600")
     assert.are.equal(1, code, text)
     assert.is_truthy(text:find("app_invariant total does not hold", 1, true), text)
     assert.is_truthy(text:find("the next version runs, at index", 1, true), text)

@@ -152,7 +152,7 @@ uint64_t sim_steps(const struct sim *sim)
 /* Draws the nodes to heal: a majority of every configuration that may still decide something, and perhaps more. */
 static uint32_t draw_healthy(struct sim *sim)
 {
-    unsigned shuffled[SIM_NODES_MAX], count = 0, min = 0;
+    unsigned shuffled[SIM_NODES_MAX] = {0}, count = 0, min = 0;
     struct sim_electorates electorates;
     uint32_t healthy = 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {

@@ -86,7 +86,7 @@ static const char *any_snapshot(struct sim_node *node)
         "/data/snapshot-0", "/data/snapshot-1", "/data/snapshot-2", "/data/snapshot-3",
         "/data/snapshot-4", "/data/snapshot-5", "/data/snapshot-6", "/data/snapshot-7",
     };
-    const char *there[SIM_FILES];
+    const char *there[SIM_FILES] = {0};
     size_t count = 0;
     struct slice content;
     for (size_t i = 0; i < SIM_FILES; i++) {
