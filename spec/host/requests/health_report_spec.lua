@@ -20,6 +20,7 @@ end
 local function judge(input, ...) return (base.unpack(evaluate(base.pack(input), ...))) end
 
 local function disputed(id) return { code = "disputed", id = id, text = "differs" } end
+local function halted(id) return { code = "apply_stopped", id = id, text = "has halted", disables = true } end
 
 describe("a health report", function()
   for text, case in pairs {
@@ -32,6 +33,9 @@ describe("a health report", function()
     ["degraded: 2 of 2 voters, no failure can be survived: that takes at least three voters"] = { report "gg" },
     ["unavailable: the nodes disagree: n1 differs"] = { report "ggg", disputed "n1" },
     ["degraded: 3 of 3 voters, survives the loss of 1: n2 differs"] = { report "ggg", disputed "n2" },
+    ["unavailable: the leader cannot serve commands: n1 is slow"] = { report "b", SLOW },
+    ["unavailable: the leader cannot serve commands: n1 has halted"] = { report "ggg", halted "n1" },
+    ["degraded: 2 of 3 voters, no further failure can be survived: n2 has halted"] = { report "ggg", halted "n2" },
     ["unavailable: no leader for 1.5 s"] = { { id = "n1", leaderless_ms = 1500 } },
     ["unavailable: no leader: n3 lags"] = { { id = "n1" }, LAG },
   } do

@@ -60,12 +60,21 @@ static const struct health_problem *first_reason(const struct health_report *rep
     return first;
 }
 
-static void write_summary(struct health_report *report)
+static bool leader_has(const struct health_report *report, const char *code)
+{
+    for (size_t i = 0; i < report->problem_count; i++) {
+        const struct health_problem *problem = &report->problems[i];
+        if (strcmp(problem->code, code) == 0 && strcmp(problem->id, report->leader) == 0) return true;
+    }
+    return false;
+}
+
+static void write_summary(struct health_report *report, bool inconsistent)
 {
     struct buffer text = {0};
     buffer_append_format(&text, "%s: ", health_name(report->health));
     if (report->health == HEALTH_UNAVAILABLE && report->leader[0] != 0) {
-        buffer_append_text(&text, "the nodes disagree");
+        buffer_append_text(&text, inconsistent ? "the nodes disagree" : "the leader cannot serve commands");
     } else if (report->health == HEALTH_UNAVAILABLE) {
         buffer_append_text(&text, "no leader");
         if (report->leaderless_ms > 0) buffer_append_format(&text, " for %.1f s", (double)report->leaderless_ms / 1000);
@@ -102,13 +111,11 @@ void health_report_evaluate(struct health_report *report)
     bool whole = !report->leads || (report->voters_good == report->voters && report->survives > 0);
     bool reasons = false;
     for (size_t i = 0; i < report->problem_count; i++) reasons = reasons || !report->problems[i].notes;
-    report->health = report->leader[0] == 0 ? HEALTH_UNAVAILABLE : whole && !reasons ? HEALTH_OK : HEALTH_DEGRADED;
-    for (size_t i = 0; i < report->problem_count; i++) {
-        const struct health_problem *problem = &report->problems[i];
-        bool inconsistent = strcmp(problem->code, "disputed") == 0 || strcmp(problem->code, "diverged") == 0;
-        if (inconsistent && strcmp(problem->id, report->leader) == 0) report->health = HEALTH_UNAVAILABLE;
-    }
-    write_summary(report);
+    bool inconsistent = leader_has(report, "disputed") || leader_has(report, "diverged");
+    bool halted = leader_has(report, "apply_stopped") || (report->leads && report->voters_good == 0);
+    report->health = whole && !reasons ? HEALTH_OK : HEALTH_DEGRADED;
+    if (report->leader[0] == 0 || inconsistent || halted) report->health = HEALTH_UNAVAILABLE;
+    write_summary(report, inconsistent);
 }
 
 /* ---- bytes ---- */

@@ -13,7 +13,7 @@
 enum health {
     HEALTH_OK,          /* all voters are good, and at least one may fail */
     HEALTH_DEGRADED,    /* the cluster works, but needs attention */
-    HEALTH_UNAVAILABLE, /* no leader is known, or its state is not trusted: no writes */
+    HEALTH_UNAVAILABLE, /* no leader is known, its state is not trusted, or it cannot serve: no writes */
 };
 
 struct health_server {

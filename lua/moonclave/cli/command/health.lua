@@ -66,7 +66,7 @@ return {
   help = [[
 Asks a node, the leader and then every member. Prints one line; if there are several problems, a line for each. Exit
 codes: 0 healthy, 1 degraded (it serves requests, but needs attention), 3 unavailable (no leader, the leader's state is
-wrong or disputed, or no node answers), 2 wrong usage.
+wrong or disputed, the leader has stopped applying, no voter is healthy, or no node answers), 2 wrong usage.
 
   moonclave health --addr 10.0.0.1:5001,10.0.0.2:5001 || page-somebody
 ]],
