@@ -395,6 +395,18 @@ describe("an admin request", function()
     assert.same({ id = "n3", address = "127.0.0.1:5333" }, w.n1.peers[2])
   end)
 
+  it("refuses the address of another member, however it is written", function()
+    local w <close> = cluster()
+    for action, id in pairs { add = "n9", address = "n3" } do
+      for _, taken in ipairs { "127.0.0.1:5002", "127.0.0.1:05002" } do
+        local code, answer = admin(w, action, { id = id, address = taken })
+        assert.same({ "conflict", "127.0.0.1:5002 is the address of n2: move or remove that member first" },
+          { code, answer.message })
+      end
+    end
+    assert.equal("ok", (admin(w, "address", { id = "n2", address = "127.0.0.1:5002" })))
+  end)
+
   it("takes every priority that fits, and no other", function()
     local w <close> = cluster()
     for _, bad in ipairs { "high", -1, 1.5, 0x100000000, base.null } do

@@ -21,7 +21,7 @@
 #define MOVE_TIMEOUTS     30       /* election timeouts that a member has to move to its new address */
 
 /* Writes the address as the configuration does, because "127.0.0.1:05001" would otherwise always differ. */
-static void normalize_address(const char *address, char *out)
+void address_normalize(const char *address, char *out)
 {
     char host[ADDRESS_MAX + 1];
     uint16_t port = 0;
@@ -50,7 +50,7 @@ void address_begin(struct host *host, struct member *member, const struct contac
     if (contact != NULL) member->boot_id = contact->boot_id;
     bool greeted = contact != NULL && !is_gone(host, member); /* else the configuration is newer than its hello */
     member->greeted = greeted || own;
-    if (member->greeted) normalize_address(own ? host->address : contact->address, member->at);
+    if (member->greeted) address_normalize(own ? host->address : contact->address, member->at);
     bool moved = member->address[0] != 0 && strcmp(member->address, member->at) != 0;
     if (!own || !moved || roster->member_count != 0) return;
     host_log(host, LOG_LEVEL_INFO,
@@ -108,7 +108,7 @@ static void count_alternations(struct member *member, uint64_t boot_id)
 void address_on_hello(struct host *host, struct member *member, const struct hello *hello)
 {
     char stated[ADDRESS_MAX + 1];
-    normalize_address(hello->address, stated);
+    address_normalize(hello->address, stated);
     bool news = strcmp(member->at, stated) != 0;
     bool taken = address_is_taken(host, member); /* then the transport does not know this member */
     bool moves = strcmp(member_address(member), stated) != 0;
@@ -168,7 +168,7 @@ enum error_code address_check_hello(struct host *host, struct member *member, co
                                     struct error *error)
 {
     char stated[ADDRESS_MAX + 1];
-    normalize_address(hello->address, stated);
+    address_normalize(hello->address, stated);
     bool another = member->boot_id != 0 && hello->boot_id != member->boot_id;
     if (member->alternations >= ALTERNATIONS_MAX && hello->boot_id == member->newest_boot_id)
         return refuse_copy(host, member, hello, error);

@@ -56,6 +56,21 @@ static bool read_address(struct task *task)
     return false;
 }
 
+/* An operator may not give a server the address of another. A node's own word counts, so nodes can swap addresses. */
+static enum error_code check_address_unused(struct task *task)
+{
+    char wanted[ADDRESS_MAX + 1], its[ADDRESS_MAX + 1];
+    address_normalize(task->address, wanted);
+    for (size_t i = 0; i < task->wanted->server_count; i++) {
+        const struct raft_server *other = &task->wanted->servers[i];
+        if (strcmp(other->id.text, task->id) != 0 && raft_server_address(other, "node", its) &&
+            strcmp(its, wanted) == 0)
+            return error_set(&task->error, ERROR_CONFLICT, "%s is the address of %s: move or remove that member first",
+                             wanted, other->id.text);
+    }
+    return ERROR_OK;
+}
+
 static enum error_code take_labels(struct task *task)
 {
     struct slice map;
@@ -113,6 +128,7 @@ static enum error_code edit_add(struct task *task)
     if (!read_address(task)) return task->error.code;
     const struct raft_server *known = find_server(task, task->id);
     if (known != NULL) return error_set(&task->error, ERROR_CONFLICT, "%s is a member already", task->id);
+    if (check_address_unused(task) != ERROR_OK) return task->error.code;
     uint64_t incarnation = argument_u64(task, "incarnation", 0);
     const struct contact *contact = contact_find(task->host, task->id);
     if (incarnation == 0 && contact != NULL && contact->joining) incarnation = contact->incarnation;
@@ -164,7 +180,7 @@ static enum error_code edit_demote(struct task *task)
 
 static enum error_code edit_address(struct task *task)
 {
-    if (!read_address(task)) return task->error.code;
+    if (!read_address(task) || check_address_unused(task) != ERROR_OK) return task->error.code;
     return raft_configuration_set_address(task->wanted, task->id, "node", task->address, &task->error);
 }
 

@@ -137,6 +137,8 @@ const char *member_address(const struct member *member); /* Returns the address 
 void address_begin(struct host *host, struct member *member, const struct contact *contact);
 void address_changed(struct host *host, struct member *member);
 void addresses_compare(struct host *host); /* Sets roster->addresses_differ. */
+/* Writes the address as the configuration does, into ADDRESS_MAX + 1 bytes. */
+void address_normalize(const char *address, char *out);
 bool address_is_taken(const struct host *host, const struct member *member);
 /* These two refuse a second process with the id of a member, or with the id of this node. */
 enum error_code address_check_hello(struct host *host, struct member *member, const struct hello *hello,
