@@ -241,12 +241,6 @@ describe("a change of voters", function()
     assert.is_nil(asked)
   end)
 
-  it("does not call other members followers while there is no leader", function()
-    local rows = require("moonclave.cli.shell.view").member_rows { { state = "follower", heard = true },
-      { state = "follower" } }
-    assert.are.same({ "follower", "unknown" }, { rows[1].state, rows[2].state })
-  end)
-
   cluster.it("says whom it waits for", function()
     local code, text, asked = change_members("", "member", "add", "n9", "127.0.0.1:1", "--learner")
     assert.are.same({ 0, "n9 does not answer yet. Waiting for it; start it with\n  " .. cluster.program ..

@@ -46,6 +46,12 @@ describe("moonclave health", function()
       local status, output = health(c, leader)
       return status == 3 and output:match "^unavailable: no leader for %d+%.%d s", output
     end)
+    text = expect.exit(0, moonclave("status", "--json", "--addr", c:address(leader)))
+    local states = {}
+    for _, member in ipairs(base.unpack(assert(http.json_to_value(text))).members) do
+      states[member.id] = member.state
+    end
+    assert.same({ [leader] = "follower", [one] = "unknown", [two] = "unknown" }, states)
     assert.equal(503, c:http(leader, "GET", "/v1/health").status)
     assert.equal(200, c:http(leader, "GET", "/healthz").status)
     c:kill(leader)

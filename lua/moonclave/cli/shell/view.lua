@@ -17,13 +17,10 @@ end
 -- Returns the rows and columns of the table of members. There is a column for labels only if a member has labels.
 function M.member_rows(members)
   local rows, columns = {}, { table.unpack(M.MEMBER_COLUMNS) }
-  local has_leader = false
-  for _, member in ipairs(members) do has_leader = has_leader or member.state == "leader" end
   for i, member in ipairs(members) do
     local row = setmetatable({ labels = labels_of(member),
       contact = member.contact_ms and ("%d ms"):format(member.contact_ms) }, { __index = member })
     if member.heard == false and (member.contact_ms or math.huge) >= SILENT_MS then row.state = "silent" end
-    if not has_leader and member.heard == nil then row.state = "unknown" end
     if row.labels then columns[#M.MEMBER_COLUMNS + 1] = "labels" end
     rows[i] = row
   end
