@@ -274,6 +274,18 @@ describe("moonclave repair doctor", function()
     assert.are.equal(0, (run("repair", "doctor", folder)))
   end))
 
+  it("takes a file for wrong input, not for a failed disk: as the others do", with_folder(function(_, top)
+    local file = top .. "/file"
+    cluster.write_file(file, "")
+    for path, why in pairs { [file] = "this is a file", [file .. "/n1"] = "a part of this path is a file" } do
+      for _, words in ipairs { { "inspect", "log", path }, { "inspect", "replay", path }, { "repair", "recover", path },
+        { "start", "--id=n1", "--addr=127.0.0.1:1", "--data=" .. path } } do
+        assert.matches(why, expect.exit(2, run(table.unpack(words))), 1, true)
+      end
+    end
+    assert.matches("this is a file", expect.exit(2, run("cluster", "--data", file)), 1, true)
+  end))
+
   -- Each row names the damage, has a function that does it, and lists the parts in which it is found.
   local function rows(folder) return folder .. "/moonclave.db" end
   local damages = {

@@ -108,10 +108,12 @@ describe("a store on the real disk", function()
     in_fresh_folder(function(folder)
       local file = assert(io.open(folder, "w"))
       file:close()
-      local _, code, text = store.open{folder = folder .. "/n1", id = "n1", incarnation = 1}
-      assert.are.equal("io_error", code)
-      assert.is_truthy(text:find(folder, 1, true))
-      assert.is_nil(text:find("\n", 1, true))
+      for parent, expected in pairs { [folder] = "usage", ["/proc/none"] = "io_error" } do
+        local _, code, text = store.open{folder = parent .. "/n1", id = "n1", incarnation = 1}
+        assert.are.equal(expected, code)
+        assert.is_truthy(text:find(parent, 1, true))
+        assert.is_nil(text:find("\n", 1, true))
+      end
     end)
   end)
 

@@ -77,6 +77,8 @@ enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, co
 {
     *names = (struct store_names){0};
     names->folder = resolve(vfs, folder);
+    if (!names->folder && access(folder, F_OK) != 0 && errno == ENOTDIR)
+        return error_set(error, ERROR_USAGE, "%s: a part of this path is a file, not a folder", folder);
     if (!names->folder) return error_set(error, ERROR_IO, "%s: this path cannot be resolved", folder);
     names->database = store_name_in(names->folder, "moonclave.db");
     names->lock = store_name_in(names->folder, "lock");
@@ -137,7 +139,7 @@ enum error_code store_names_check(const struct store_names *names, struct error 
     const char *const files[] = {names->lock, names->database, names->wal, names->watermark};
     struct stat found;
     if (stat(names->folder, &found) == 0 && !S_ISDIR(found.st_mode))
-        return error_set(error, ERROR_IO, "%s: this is a file, not a data folder", names->folder);
+        return error_set(error, ERROR_USAGE, "%s: this is a file, not a data folder", names->folder);
     int reason = faccessat(AT_FDCWD, names->folder, R_OK | W_OK | X_OK, AT_EACCESS) == 0 ? 0 : errno;
     const char *which = names->folder;
     for (size_t i = 0; i < sizeof files / sizeof *files && (reason == 0 || reason == ENOENT); i++)

@@ -38,10 +38,11 @@ struct store_file_number {
 };
 struct store_file_number store_file_number(const char *name);
 
-/* Makes the names. Returns OK, or IO when the folder cannot be resolved. */
+/* Makes the names. Returns OK, USAGE when the path leads through a file, or IO when it cannot be resolved. */
 enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, const char *folder, struct error *error);
 void store_names_deinit(struct store_names *names);
-/* May this process read and write the files? Otherwise IO, with the reason. Only for the system's own file system. */
+/* May this process read and write the files? Otherwise IO, with the reason, or USAGE if the folder is a file.
+ * Only for the system's own file system. */
 enum error_code store_names_check(const struct store_names *names, struct error *error);
 
 /* Makes the folder and its parent if missing, durably. Only for the system's own file system. */

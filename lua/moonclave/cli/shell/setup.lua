@@ -69,8 +69,9 @@ function M.make_folder(path)
   if path then
     local made, why, number = program.make_folder(path)
     local is_there = number == program.EEXIST
-    if not made and not (is_there and program.folder(path)) then
-      fail("io_error", "%s: the folder cannot be created: %s", path, is_there and "Not a directory" or why)
+    if not made and not is_there then fail("io_error", "%s: the folder cannot be created: %s", path, why) end
+    if is_there and not program.folder(path) then
+      fail("usage", "%s: this is a file, or a folder that cannot be read", path)
     end
     return setmetatable({ path = path }, { __close = function() end })
   end
