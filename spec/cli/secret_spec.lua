@@ -66,6 +66,16 @@ describe("a secret, token or key in the wrong place", function()
   end
 end)
 
+describe("an empty MOONCLAVE_SECRET_FILE", function()
+  for _, words in ipairs { "status", "token --name a", "start --id n1 --data n1 --addr 127.0.0.1:5001" } do
+    it("is refused by name: " .. words, function()
+      local code, text = shell.run("cd '%s' && MOONCLAVE_SECRET_FILE= '%s' %s", folder.path, shell.program, words)
+      assert.are_not.equal(0, code)
+      assert.matches("MOONCLAVE_SECRET_FILE or --secret-file is empty: name a file, or unset it", text, 1, true)
+    end)
+  end
+end)
+
 describe("start", function()
   local cure = [[
  and without a secret they could take over the cluster. Make one, and start each node with it:

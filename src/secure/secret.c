@@ -172,6 +172,9 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
     char text[FILE_BYTES_MAX];
     struct stat about;
     *secrets = (struct secrets){0};
+    if (path[0] == 0)
+        return error_set(error, ERROR_USAGE,
+                         "MOONCLAVE_SECRET_FILE or --secret-file is empty: name a file, or unset it");
     if ((strstr(path, secret_prefix) != NULL || strstr(path, token_prefix) != NULL) && stat(path, &about) != 0) {
         return error_set(error, ERROR_USAGE,
                          "a secret or a token was given instead of the secret file: give the "
