@@ -70,7 +70,10 @@ Also prints manual pages and completion scripts, for systems where they are not 
     if text then return nil, manual and text or paged(text) end
     local nearest = require "moonclave.program".nearest
     local meant = nearest(words, commands.names()) or nearest(words, { "settings", table.unpack(help.topic_names()) })
+    local group = options[2] and (commands.load(options[1]) or {}).subcommands and options[1]
+    if group then meant = commands.suggest(options[2], group) end -- the group's name makes all its commands seem near
     require "moonclave.cli.shell.flags".usage('there is no command or topic "%s": %s', words:sub(1, 64),
-      meant and ("did you mean %s?"):format(meant) or ("`%s help` lists them"):format(arg[0]))
+      meant and ("did you mean %s?"):format(meant) or
+      ("`%s help%s` lists them"):format(arg[0], group and " " .. group or ""))
   end,
 }
