@@ -70,6 +70,9 @@ local function stream(c, name, path, headers)
   return s
 end
 
+-- Returns the flags for a node whose events are counted. A busy machine must not add slow_disk or slow_apply to them.
+local function never_slow(...) return { "--slow-disk-ms=600000", "--slow-apply-ms=600000", ... } end
+
 -- One more event of n1, and no other.
 local function snapshot(c, i)
   assert.equal(200, c:http("n1", "PUT", "/kv/s", tostring(i)).status)
@@ -78,7 +81,7 @@ end
 
 describe("a node's events", function()
   cluster.it("are given by number to RPC clients, who wait for the next, and are told what they have missed", function()
-    local c <close> = cluster.started { nodes = 1, flags = { "--events-max=16" } }
+    local c <close> = cluster.started { nodes = 1, flags = never_slow "--events-max=16" }
     local client = rpc(c, "n1")
     local all = client:events { after = 0 }
     assert.matches("^started configuration .*role.* leader.* ready$", types(all.events))
@@ -136,7 +139,7 @@ describe("a node's events", function()
   end)
 
   cluster.it("stream over HTTP, go on where a client was, and say what it has lost", function()
-    local c <close> = cluster.started { nodes = 1, flags = { "--events-max=16" } }
+    local c <close> = cluster.started { nodes = 1, flags = never_slow "--events-max=16" }
     local new, old = stream(c, "n1", "/v1/events?types=snapshot_taken"), stream(c, "n1", "/v1/events?after=0")
     cluster.eventually("heads", function() return new.head and old.head end)
     assert.matches("^HTTP/1.1 200 OK\r\n.*content%-type: text/event%-stream\r\n", new.head)
@@ -216,7 +219,7 @@ end)
 
 describe("an app's api.on_event", function()
   cluster.it("hears what happens once it is loaded; what it raises is logged, and nothing else comes of it", function()
-    local c <close> = cluster.new { nodes = 1, app = false }
+    local c <close> = cluster.new { nodes = 1, app = false, flags = never_slow() }
     c.app = c.folder .. "/app"
     assert(uv.fs_mkdir(c.app, 493))
     cluster.write_file(c.app .. "/fsm.lua", [[
