@@ -120,9 +120,9 @@ static void visit(const struct sockaddr_in *port, uint8_t how, bool stranger, st
         bytes = slice_of(bytes.data + size, bytes.size - size);
     }
     close(connection);
+    /* If an input never ends, libFuzzer reports it. */
     do settle(-1, NULL);
-    while (server_clients(node->server) + host_load(node->host).waiting >
-           0); /* libFuzzer reports an input that never ends */
+    while (server_metrics(node->server)->clients + host_load(node->host).waiting > 0);
     struct host_counters after = host_counters(node->host);
     uint64_t proposed = (after.proposals - after.clock_entries) - (before.proposals - before.clock_entries);
     assert(!stranger || (proposed == 0 && after.reads == before.reads));
