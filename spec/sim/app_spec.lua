@@ -83,7 +83,7 @@ describe("an app that is wrong", function()
     assert.matches("index %d+ is put {", text)
   end)
 
-  it("is wrong everywhere alike: the model finds it", function()
+  it("is wrong everywhere alike: the model finds it #extra", function()
     local folder = app {
       ["sim.lua"] = example_sim,
       ["fsm.lua"] = function(text)
@@ -108,7 +108,7 @@ function fsm.commands.append(state, command, ctx)
     assert.matches("both have revision 1", is_found(folder, "app_invariant revisions", 16), 1, true)
   end)
 
-  it("whose fault needs a fault: the schedule keeps what it needs", function()
+  it("whose fault needs a fault: the schedule keeps what it needs #extra", function()
     -- Later terms are taken for another app's: without a fault there is no later term.
     local folder = app {
       ["sim.lua"] = example_sim,

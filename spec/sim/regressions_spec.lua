@@ -16,7 +16,7 @@ local function sound_runs(first, enough, met, options)
   end
 end
 
-describe("found by a seed", function()
+describe("found by a seed #extra", function()
   it("a wiped node refused its previous peers as WIPED, they believed it, and the whole cluster stood still", function()
     sound_runs(269, 5, function(coverage) return coverage.wipes > 0 and coverage.hellos_refused > 0 end, { nodes = 3 })
   end)
@@ -25,7 +25,7 @@ describe("found by a seed", function()
     sound_runs(102, 3, function(coverage) return coverage.joins > 1 and coverage.retirements > 1 end)
   end)
 
-  it("members that knew only a old incarnation turned joiners away for good, and did not hear their leader", function()
+  it("members that knew only an old incarnation turned joiners away for good, and did not hear their leader", function()
     sound_runs(43, 3, function(coverage) return coverage.rejoins > 0 and coverage.retirements > 0 end)
   end)
 

@@ -6,7 +6,7 @@ local workload = require "moonclave.sim.workload"
 
 local SEEDS = 25
 
-describe("a state that may not grow", function()
+describe("a state that may not grow #extra", function()
   it("stays below its limit, the same everywhere, and what is told is true", function()
     local app = assert(apps.load "examples/kv")
     local refused, done = 0, 0

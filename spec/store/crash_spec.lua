@@ -48,7 +48,7 @@ both("a power cut at every write, sync, truncate and delete call", function()
     assert.is_true(at_every_call("crash", 1, check "all") > 100)
   end)
 
-  it("loses nothing that was acknowledged when any sectors of the unsynced writes survive", function()
+  it("loses nothing that was acknowledged when any sectors of the unsynced writes survive #extra", function()
     for seed = 2, 9 do
       assert.is_true(at_every_call("crash", seed, check "some") > 100)
     end
@@ -69,7 +69,7 @@ both("a power cut at every write, sync, truncate and delete call", function()
     end)
   end)
 
-  it("survives a second crash at every call of the recovery", function()
+  it("survives a second crash at every call of the recovery #extra", function()
     local story = support.story()
     for call = 5, 6 * #story, 7 do
       local recovery = 0
@@ -148,7 +148,7 @@ both("an I/O error at every call", function()
     end
   end
 
-  it("stops the store; a restart on the same page cache has all that was acknowledged", function()
+  it("stops the store; a restart on the same page cache has all that was acknowledged #extra", function()
     assert.is_true(at_every_call("error", 20, check "kill") > 100)
   end)
 
@@ -157,7 +157,7 @@ both("an I/O error at every call", function()
     for seed = 22, 25 do at_every_call("error", seed, check "some") end
   end)
 
-  it("at every read too", function()
+  it("at every read too #extra", function()
     local story = support.story()
     local read = 0
     repeat

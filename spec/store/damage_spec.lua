@@ -82,7 +82,7 @@ describe("a damaged WAL", function()
     assert.is_nil(support.difference(open_image(support.disk(1), image), last))
   end)
 
-  it("is refused for a flip of any byte of what was acknowledged, and for no other", function()
+  it("is refused for a flip of any byte of what was acknowledged, and for no other #extra", function()
     local disk = support.disk(1)
     local refused, intact = 0, 0
     for at = 0, #wal - 1 do
@@ -191,7 +191,7 @@ describe("a damaged database file", function()
     return image, state
   end
 
-  it("is refused, or has everything and goes on, for a flip of any byte", function()
+  it("is refused, or has everything and goes on, for a flip of any byte #extra", function()
     local image, state = checkpointed()
     local bytes = image[support.DATABASE]
     local disk = support.disk(1)

@@ -212,7 +212,7 @@ describe("random commands", function()
     end
   end
 
-  it("give the same results and data on the state as on plain Lua tables, or an error", function()
+  it("give the same results and data on the state as on plain Lua tables, or an error #extra", function()
     local file <close> = assert(io.open(package.searchpath("script.fsm.alias_program", package.path)))
     local files = { ["program.lua"] = file:read "a", ["fsm.lua"] = [[
       local program = require "program"
