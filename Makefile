@@ -227,11 +227,11 @@ format:
 lint: lint-lua lint-c lint-format
 lint-lua:
 	luacheck --quiet lua spec scripts examples
-# cppcheck does not read system headers, and cannot guess these macros of sys/queue.h.
-QUEUE_MACROS = $(foreach kind,LIST TAILQ STAILQ,'-D$(kind)_HEAD(name,type)=struct name { struct type *first; }')
+# cppcheck reads no system header by itself, and takes the operand of _Generic for a dereference.
+QUEUE_HEADER = $(firstword $(wildcard /usr/include/sys/queue.h /usr/include/*/sys/queue.h))
 lint-c:
-	cppcheck --quiet --std=c11 --enable=warning,portability --inline-suppr -Isrc -Ispec \
-	    $(QUEUE_MACROS) --suppress=missingIncludeSystem --error-exitcode=1 src spec/native
+	cppcheck --quiet --std=c11 --enable=warning,portability --inline-suppr -Isrc -Ispec --include=$(QUEUE_HEADER) \
+	    -DMOONCLAVE_WITHOUT_CURL '--suppress=nullPointer:src/bindings/sim/options.c' --error-exitcode=1 src spec/native
 lint-format:
 	@clang-format --dry-run --Werror $(C_FILES)
 

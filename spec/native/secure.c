@@ -42,7 +42,7 @@ static int read_file(lua_State *L)
 
 static int token(lua_State *L)
 {
-    struct credential credential = {0};
+    struct credential credential;
     char text[TOKEN_TEXT_MAX + 1];
     secrets_credential(luaL_checkudata(L, 1, SECRETS), luaL_checkstring(L, 2), &credential);
     token_write(&credential, text);

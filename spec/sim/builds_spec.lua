@@ -16,7 +16,7 @@ local function hashes_here(options)
   return lines
 end
 
--- What the modules of another build say. A sanitized one needs its libraries before those of the interpreter.
+-- Returns the results of another build's simulator. The libraries of the sanitizers must be loaded first.
 local function hashes_of(build, options)
   local code = ([[
     local sim = require "moonclave.sim"
@@ -30,7 +30,8 @@ local function hashes_of(build, options)
     preload = "ASAN_OPTIONS=detect_leaks=0 " ..
       'LD_PRELOAD="$(gcc -print-file-name=libasan.so) $(gcc -print-file-name=libubsan.so)"'
   end
-  local pipe = assert(io.popen(("%s LUA_CPATH='%s/spec/?.so;;' lua5.4 -e '%s' 2>&1"):format(preload, build, code)))
+  local pipe = assert(io.popen(("%s LUA_CPATH='%s/spec/?.so;%s' lua5.4 -e '%s' 2>&1"):format(preload, build,
+    package.cpath, code)))
   local lines = {}
   for line in pipe:lines() do lines[#lines + 1] = line:gsub("\t", " ") end
   pipe:close()

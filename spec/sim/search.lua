@@ -61,7 +61,7 @@ end
 -- Where the modules of a build with mutants are; nil: there is none.
 function M.mutants_cpath()
   local cpath, build = os.getenv "MOONCLAVE_MUTANTS_CPATH", os.getenv "MOONCLAVE_MUTANTS_BUILD"
-  if not cpath and build then cpath = build .. "/spec/?.so" end
+  if not cpath and build then cpath = build .. "/spec/?.so;" .. build .. "/lua/?.so" end
   if not cpath then return nil end
   local file = io.open((cpath:match "^[^;]*":gsub("%?", "moonclave/simcore")))
   if file then file:close() end

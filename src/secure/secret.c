@@ -65,6 +65,7 @@ static void derive(const uint8_t secret[SECRET_SIZE], struct slice about, uint8_
 
 static void derive_key(const uint8_t secret[SECRET_SIZE], const char *identity, struct credential *credential)
 {
+    /* cppcheck-suppress ctuuninitvar ; snprintf only writes the identity. */
     snprintf(credential->identity, sizeof credential->identity, "%s", identity);
     derive(secret, slice_text(identity), credential->key, sizeof credential->key);
 }

@@ -247,7 +247,7 @@ static enum error_code read_params(struct slice params, struct cursor *cursor, s
 static enum error_code read_http(const struct http_request *http, struct cursor *cursor, struct error *error)
 {
     struct buffer parameters = {0};
-    struct slice value, id;
+    struct slice value, id = {0};
     enum error_code code = options_read_query(http->query, NULL, &parameters, error);
     const struct slice map = buffer_slice(&parameters);
     if (code == ERROR_OK) code = read_types(map, &cursor->types, error);

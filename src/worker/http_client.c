@@ -22,7 +22,6 @@ void fetch_cancel(uint64_t request_id)
 
 #else
 
-/* cppcheck-suppress preprocessorErrorDirective ; cppcheck 2.10 does not know __has_include. */
 #if !__has_include(<curl/curl.h>) /* LuaRocks cannot check this: see the rockspec */
 #error "curl/curl.h is missing: install libcurl4-openssl-dev (Debian) or libcurl-devel (Fedora)"
 #endif

@@ -85,7 +85,7 @@ local specs_path = "lua/?.lua;lua/?/init.lua;spec/?.lua;;"
 local function child(mutant, seconds, command, more)
   local folder = type(mutant) == "string" and named_build or generated_build .. (asan and "/asan" or "/plain")
   local words = { ("ulimit -t %d; ulimit -c 0; ulimit -v 1000000;"):format(math.ceil(seconds)), "MALLOC_PERTURB_=165",
-    "LUA_PATH=" .. quote(specs_path), "LUA_CPATH=" .. quote(folder .. "/spec/?.so;;"),
+    "LUA_PATH=" .. quote(specs_path), "LUA_CPATH=" .. quote(folder .. "/spec/?.so;" .. folder .. "/lua/?.so;;"),
     "MOONCLAVE_BUILD=" .. quote(folder), -- for .busted, whose paths come first
     more or "", "exec", command, "2>&1" }
   if mutant then table.insert(words, 2, "MOONCLAVE_MUTANT=" .. mutant) end

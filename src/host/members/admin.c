@@ -430,6 +430,7 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
         answer_error(host, task->waiter, code, task->error.text);
     }
     raft_configuration_deinit(&wanted);
+    task->wanted = NULL;
 }
 
 static void carry_out(struct host *host, struct waiter *waiter)

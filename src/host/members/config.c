@@ -7,6 +7,7 @@
 
 #include "base/types/access.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -64,6 +65,7 @@ static enum error_code common_scope(const struct settings_change *change, enum s
                          "%s is the cluster's and %s this node's: change them one after the other",
                          own ? first->name : rows[i].name, own ? rows[i].name : first->name);
     }
+    assert(first != NULL); /* An empty change is refused when it is read. */
     *scope = first->scope;
     return ERROR_OK;
 }

@@ -58,7 +58,7 @@ size_t policy_voters(const struct host *host, const struct raft_server *without,
     *heard = 0;
     for (size_t i = 0; i < now->server_count; i++) {
         const struct raft_server *server = &now->servers[i];
-        if (server->role != RAFT_VOTER || server == without) continue;
+        if (server == without || server->role != RAFT_VOTER) continue;
         voters++;
         *heard += policy_heard(host, server->id.text);
     }

@@ -73,7 +73,7 @@ bool redis_integer(struct redis_call *call, size_t at, int64_t *value)
 bool redis_set_name(struct redis_call *call, struct slice name)
 {
     for (size_t i = 0; i < name.size; i++) {
-        if (isgraph(name.data[i]) && i < NAME_MAX_BYTES) continue;
+        if (i < NAME_MAX_BYTES && isgraph(name.data[i])) continue;
         resp_error(&call->out, "ERR Client names cannot contain spaces, newlines or special characters.");
         return false;
     }

@@ -30,7 +30,7 @@ static bool part_matches(const uint8_t **at, const uint8_t *end, uint8_t byte)
     }
     bool negated = ++p < end && *p == '^', listed = false;
     for (p += negated; p < end && *p != ']'; p++) {
-        uint8_t from = *p, to = *p;
+        uint8_t from = *p, to = from;
         if (*p == '\\' && p + 1 < end)
             from = to = *++p;
         else if (end - p > 2 && p[1] == '-')
