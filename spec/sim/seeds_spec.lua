@@ -32,7 +32,7 @@ describe("simulated clusters #seeds", function()
         or name:find "^state%.fault blackout," -- disk_spec.lua
         or name:find "^coverage%.poison_" -- below
         or name:find "^coverage%.restores_" -- restores_spec.lua
-        or name == "coverage.clock_requests" -- timers_spec.lua
+        or name == "coverage.clock_requests" -- Only live queries send them: live_spec.lua.
         or name:find "^coverage%.copies_" -- copies_spec.lua
       if elsewhere then
         assert.are.equal(0, met, name .. " was met without what it belongs to")

@@ -124,6 +124,5 @@ describe("timers under all faults #seeds", function()
     local seeds = math.max(search.budget() // 80, 1)
     local found = search.seeds { first = 1, last = seeds, app = "spec/sim/timed", divergence = true }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
-    if seeds >= 20 then assert.is_true(found.sums["coverage.clock_requests"] > 0) end
   end)
 end)
