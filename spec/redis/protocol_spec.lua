@@ -196,6 +196,16 @@ describe("the Redis port of one node", function()
     end
   end)
 
+  cluster.it("ends a wait whose time runs out within one turn of a busy node", function()
+    local clients = {}
+    for i = 1, 300 do clients[i] = connect(c) end
+    for _ = 1, 10 do
+      for _, client in ipairs(clients) do client:write "NEVER ready -1\r\nNEVER always 2\r\n" end
+      for _, client in ipairs(clients) do assert.same({ "over", "over" }, { client:receive(), (client:receive()) }) end
+    end
+    for _, client in ipairs(clients) do client:close() end
+  end)
+
   cluster.it("tells the app when a wait has expired, and when its client has left", function()
     local client <close> = connect(c)
     assert.equal("expired", client:call("STAY", 10, "never"))

@@ -160,8 +160,10 @@ static void blocked_query_answered(struct redis_client *client, struct reply rep
         struct mp_reader replies = batch_replies(result);
         ready = batch_next_reply(&replies, &reply) && *reply.body.data != 0xc0 && *reply.body.data != 0xc2;
     }
-    /* The wait outlasts an election, but not a prompt refusal, which would be repeated without a pause. */
-    bool leaderless = (reply.code == ERROR_UNAVAILABLE || reply.code == ERROR_TIMEOUT) && now_ms > wait->asked_ms;
+    /* The wait outlasts an election, but not a prompt refusal, which would be repeated without a pause. The request of
+     * a wait that is nearly over can time out within the turn in which it was made. */
+    bool prompt = now_ms == wait->asked_ms && net_now_us() / 1000 <= wait->until_ms;
+    bool leaderless = (reply.code == ERROR_UNAVAILABLE || reply.code == ERROR_TIMEOUT) && !prompt;
     auth_recheck(client->redis->server, &client->base.principal);
     if (connection_is_anonymous(&client->base)) /* its token has become invalid meanwhile */
         send_reply(client, &(struct reply){.code = ERROR_UNAUTHORIZED});
