@@ -71,7 +71,7 @@ describe("moonclave monitor", function()
     assert.matches("SUCCESS: 1%d%d rules", promtool("check", { groups = { { name = "board", rules = list } } }))
   end)
 
-  cluster.it("works as the guide says, names only series that nodes serve, and draws them all", function()
+  cluster.it("works as the guide says, names only series that nodes serve, and draws them all #extra", function()
     cluster.in_folder(function(folder)
       local someone <close> = reader.new(folder)
       assert.equal(5, someone:follow "lua/moonclave/guide/monitoring.md")

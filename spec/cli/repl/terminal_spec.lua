@@ -334,6 +334,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     screen:keys("Up", "Up", "Up")
     screen:expect "#%d+> f%(14%)$"
     screen:keys "C-c"
+    screen:expect "> f%(14%)\nn1 leader t%d+ #%d+>$"
     screen:type "exit\n"
     assert.equal(0, screen:ended())
   end)
