@@ -169,9 +169,9 @@ clean:
 release:
 	./scripts/package/release
 
-# The specs that start no node, and 100 simulated seeds.
-QUICK_SPECS = $(wildcard $(addprefix spec/,base formats host protocol raft script secure state)) \
-              spec/layers_spec.lua spec/sim/seeds_spec.lua
+# The specs that start no node, except the slow ones of the sandbox, and 100 simulated seeds.
+QUICK_SPECS = $(addprefix spec/,base formats host protocol raft secure state layers_spec.lua sim/seeds_spec.lua) \
+              $(filter-out spec/script/sandbox,$(wildcard spec/script/*))
 check:
 	@MOONCLAVE_SEEDS=100 BUILD=$(BUILD) ./scripts/test $(QUICK_SPECS)
 
@@ -255,7 +255,7 @@ help:
 	@echo '  make release        archives, packages and the rockspec in build/release, each tested'
 	@echo '  make clean          remove $(BUILD)'
 	@echo 'Change'
-	@echo '  make check          the specs that start no node, and 100 simulated seeds: under a minute'
+	@echo '  make check          the quick specs, and 100 simulated seeds: under a minute'
 	@echo '  make test           every feature on real processes (./scripts/test)'
 	@echo '  make format         format the C with clang-format'
 	@echo '  make lint           luacheck, cppcheck, and a check of the format'
