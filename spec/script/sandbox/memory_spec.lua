@@ -2,7 +2,8 @@
 local support = require "script.fsm.support"
 
 local MIB = 1 << 20
-local SANITIZED = require "support.shell".read "/proc/self/maps":find "asan"
+-- By default, AddressSanitizer keeps freed blocks, and adds large margins and a stack trace to each block.
+local LEAN = 'ASAN_OPTIONS="$ASAN_OPTIONS:quarantine_size_mb=0:max_redzone=16:malloc_context_size=0"'
 
 local PROGRAM = [[
 local support = require "script.fsm.support"
@@ -17,7 +18,7 @@ local function measure(body)
   local path = os.tmpname()
   finally(function() os.remove(path) end)
   assert(io.open(path, "w")):write(PROGRAM:format(body)):close()
-  local pipe <close> = io.popen("lua5.4 " .. path)
+  local pipe <close> = io.popen(LEAN .. " lua5.4 " .. path)
   return pipe:read("n", "a")
 end
 
@@ -60,7 +61,6 @@ describe("a command cannot make the process hold much more than command_memory_m
     it("by " .. case[1], function()
       local bytes, message = measure(case[2])
       assert.matches("command_%a+_max", message)
-      if SANITIZED then return end -- The sanitizer has an allocator of its own, which adds to every block.
       assert.is_true(bytes < 8 * MIB, ("%d MiB: %s"):format(bytes // MIB, message))
     end)
   end
