@@ -22,13 +22,11 @@ local SERIES = {
   { SLOW .. '{le="0.524288"}', "0+1000x20" },
   { SLOW .. '{le="+Inf"}', "0+1000x20" },
   { "peer_clock_off_seconds", "-1x20", ClockOff = "-3x20" },
-  { "state_bytes", "70x20", StateNearlyFull = "90x20" },
-  { "state_bytes_max", "0x9 100x10" },
+  { 'limit_used{limit="state"}', "70x20", LimitNear = "90x20" },
+  { 'limit_max{limit="state"}', "0x9 100x10" },
   { "state_divergences_total", "1x9 0x10", StateDiverged = "0x9 1x10" },
   { "api_worker_faults_total", "3x20", WorkerFaults = "3x15 4x4" },
   { "timers_failed_total", "3x20", TimersFail = "3x15 4x4" },
-  { "process_open_fds", "700x20", FewFilesLeft = "900x20" },
-  { "process_max_fds", "1024x20" },
 }
 
 -- Returns a unit test for promtool: within twenty minutes only this alert fires, or none if it is nil.
@@ -59,7 +57,7 @@ describe("moonclave monitor", function()
   it("has alerts that each fire for their own fault, and stay quiet through a restart #extra", function()
     local tests = { scene() }
     for alert in rules:gmatch "alert: Moonclave(%a+)" do tests[#tests + 1] = scene(alert) end
-    assert.equal(17, #tests)
+    assert.equal(16, #tests)
     promtool("test", { rule_files = { "rules.yml" }, tests = tests })
   end)
 

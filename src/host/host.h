@@ -16,6 +16,7 @@
 #include "base/types/event.h"
 #include "base/histogram.h"
 #include "base/types/identity.h"
+#include "base/types/limits.h"
 #include "base/log.h"
 #include "base/types/machine.h"
 #include "base/types/request.h"
@@ -378,5 +379,6 @@ struct host_load {
     bool disk_slow, apply_slow; /* now, or in the last seconds */
 };
 struct host_load host_load(const struct host *host);
+void host_limits(const struct host *host, struct limits *limits); /* Fills in the rows of the host and its machine. */
 
 #endif

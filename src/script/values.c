@@ -4,6 +4,7 @@
  */
 #include "script/values.h"
 
+#include "base/types/limits.h"
 #include "script/tree.h"
 
 #include <lauxlib.h>
@@ -483,8 +484,9 @@ static void encode(struct encoder *encoder, int index, int depth, const struct s
     int type = lua_type(L, index);
     struct slice text = type == LUA_TSTRING ? value_text(L, index) : (struct slice){0};
     if (rules->bytes_max > 0 && encoder->out->size + text.size > rules->bytes_max) {
-        char limit[32];
-        snprintf(limit, sizeof limit, "%zu", rules->bytes_max - encoder->size_before);
+        char limit[ERROR_TEXT_MAX];
+        snprintf(limit, sizeof limit, "%zu. %s", rules->bytes_max - encoder->size_before,
+                 limit_way_out(LIMIT_RESULT_SIZE));
         refuse(encoder, where, "the value is too large: block_bytes_max is %s", limit);
     }
     if (type == LUA_TSTRING) {

@@ -115,6 +115,11 @@ const struct server_metrics *server_metrics(const struct server *server)
     return &server->metrics;
 }
 
+void server_limits(const struct server *server, struct limits *limits)
+{
+    limits->of[LIMIT_CONNECTIONS] = (struct limit_use){server->metrics.clients, server_clients_max(server)};
+}
+
 /* ---- the app ---- */
 
 const struct server_app *server_app(const struct server *server)

@@ -9,6 +9,7 @@
 
 #include "base/histogram.h"
 #include "base/types/event.h"
+#include "base/types/limits.h"
 #include "base/types/request.h"
 #include "base/types/settings.h"
 #include "net/net.h"
@@ -163,5 +164,6 @@ struct server_metrics {
 };
 
 const struct server_metrics *server_metrics(const struct server *server);
+void server_limits(const struct server *server, struct limits *limits); /* Fills in the rows of the server. */
 
 #endif

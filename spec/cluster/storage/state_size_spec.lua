@@ -27,10 +27,10 @@ describe("a cluster whose state has reached its limit", function()
     assert.same({ nil, "state_full" }, { result, err.code })
 
     local text = expect.exit(1, run(c, "health"))
-    assert.matches("the state takes 0%.1 of 0%.1 MiB %(state_bytes_max, 8%d%%%)", text)
+    assert.matches("the cluster uses 8%d%% of the limit on the app's state %(8%d%.%d KiB of 100%.0 KiB%)", text)
     local metrics = c:http("n1", "GET", "/metrics").body
-    assert.matches("\nmoonclave_state_bytes_max 102400\n", metrics, 1, true)
-    assert.is_true(tonumber(metrics:match "\nmoonclave_state_bytes (%d+)\n") > 90000)
+    assert.matches('\nmoonclave_limit_max{limit="state"} 102400\n', metrics, 1, true)
+    assert.is_true(tonumber(metrics:match '\nmoonclave_limit_used{limit="state"} (%d+)\n') > 90000)
 
     assert.equal(200, c:http("n1", "DELETE", "/kv/b").status)
     assert.equal(200, put(c, "c", 20000).status)

@@ -328,7 +328,7 @@ describe("a node's own setting", function()
   it("that cannot change while running says why, and how; the same value is not a change", function()
     local w <close> = cluster()
     for name, v in pairs { heartbeat_ms = 50, election_timeout_ms = 2000, leases = 1, clock_drift_ppm = 5,
-      entry_bytes_max = "1MiB", append_bytes_max = 5000, frame_bytes_max = "20MiB" } do
+      append_bytes_max = 5000, frame_bytes_max = "20MiB" } do
       refused(w, "n2", { [name] = v }, name .. " needs a restart (")
     end
     refused(w, "n2", { heartbeat_ms = "50ms", waiting_requests_max = 5 }, "start with --heartbeat-ms=50")

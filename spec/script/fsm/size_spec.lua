@@ -105,7 +105,8 @@ describe("one command", function()
       local machine = machine_of(settings)
       local code, reply = machine:apply({ index = 2 }, name, { count = count })
       assert.equal("command_failed", code, name)
-      assert.equal("more than 16777216 bytes of memory (command_memory_max)", reply.message)
+      assert.equal("more than 16777216 bytes of memory (command_memory_max). Hold fewer values at once, or " ..
+        "raise the limit with `moonclave config set command_memory_max=...`", reply.message)
       assert.same({}, machine:state().items)
     end
   end)

@@ -2,7 +2,10 @@ local support = require "script.fsm.support"
 local fsm = require "native.machine"
 
 local small = { command_steps_max = 1000000, command_memory_max = 8 * 1024 * 1024, block_bytes_max = 1024 * 1024 }
-local steps = "more than 1000000 steps %(command_steps_max%): is there an endless loop%?$"
+local steps = "more than 1000000 steps %(command_steps_max%): is there an endless loop%? Do the work in "
+
+local OUT_OF_MEMORY = "more than 8388608 bytes of memory (command_memory_max). Hold fewer values at once, or raise " ..
+  "the limit with `moonclave config set command_memory_max=...`"
 
 local many_steps = { command_steps_max = 100000000, command_memory_max = 8 * 1024 * 1024,
   block_bytes_max = 1024 * 1024 }
@@ -123,7 +126,7 @@ end)
 
 describe("memory", function()
   it("ends a command that takes too much, alike everywhere", function()
-    local message = "more than 8388608 bytes of memory (command_memory_max)"
+    local message = OUT_OF_MEMORY
     assert.equal(message, spent([[
       local t = {} for i = 1, 300000 do t[i % 30000] = { i } end
       local u = {} for i = 1, 60000 do u[i] = { {} } end t.u = u]], many_steps))
@@ -204,7 +207,8 @@ describe("memory", function()
   end)
 
   it("ends a command that asks for one block too large", function()
-    local message = "a string of more than 1048576 bytes (block_bytes_max)"
+    local message = "a string of more than 1048576 bytes (block_bytes_max). Handle the data in smaller pieces, " ..
+      "or raise the limit with `moonclave config set block_bytes_max=...`"
     assert.equal(message, spent("local s = 'x' while true do s = s .. s end", many_steps))
     assert.equal(message, spent([[
       pcall(function() local s = 'x' while true do s = s .. s end end) state.x = 1]], many_steps))
@@ -296,7 +300,7 @@ describe("exhaustion", function()
     -- Many short strings make Lua ask for a larger table of all strings, past block_bytes_max here, and it gets over
     -- that; when it does depends on the garbage of earlier commands, so what is said must not.
     local limits = { command_steps_max = 100000000, command_memory_max = 8 * 1024 * 1024, block_bytes_max = 65536 }
-    assert.equal("more than 8388608 bytes of memory (command_memory_max)", spent([[
+    assert.equal(OUT_OF_MEMORY, spent([[
       local t = {}
       for i = 1, 1e9 do
         local u = {}

@@ -31,6 +31,9 @@ end
 
 local twins = "command_failed: the key 1 is there as an integer and as a string: in JSON both would have the same name"
 
+local TOO_LARGE = "too large: block_bytes_max is 65536. Handle the data in smaller pieces, or raise the limit with " ..
+  "`moonclave config set block_bytes_max=...`"
+
 -- The body of a command, and its outcome.
 local commands = {
   { "state.a[1], state.a['1'] = 1, 2 return count(state.a)", twins },
@@ -59,11 +62,11 @@ local commands = {
   { "return #setmetatable({ 1 }, { __mode = 'k' })", { 1 } },
   { "return getmetatable(state) == nil", { true } },
   { "return setmetatable(state, nil)", "command_failed: a table of the state has no metatable: give one to copy(t)" },
-  { "return ('x'):rep(65537)", "command_failed: resulting string too large: block_bytes_max is 65536" },
+  { "return ('x'):rep(65537)", "command_failed: resulting string " .. TOO_LARGE },
   { "return { ('x'):rep(40000), ('x'):rep(40000) }",
-    "command_failed: [2]: the value is too large: block_bytes_max is 65536" },
+    "command_failed: [2]: the value is " .. TOO_LARGE },
   { "state.a = ('x'):rep(40000) state.b = ('x'):rep(40000) return state",
-    "command_failed: the value is too large: block_bytes_max is 65536" },
+    "command_failed: the value is " .. TOO_LARGE },
   { "return { found.unpack, found.library, found.added }", { { true, true, true } } },
   { "return math.type(command.n) or type(command.n)", { "integer" } },
 }

@@ -44,6 +44,11 @@ struct machine_pending {
     uint64_t timers, expiries;
 };
 
+/* The most that one successful command or query has used of each budget. */
+struct machine_peaks {
+    uint64_t steps, memory_bytes, result_bytes;
+};
+
 struct state;
 
 struct machine {
@@ -139,6 +144,9 @@ struct machine {
 
     /* The state's memory, as state_bytes_max counts it; it depends on the content alone. May be null: unknown. */
     uint64_t (*bytes)(void *context);
+
+    /* Returns the peaks since the last call, for monitoring only: they may differ between nodes. May be null. */
+    struct machine_peaks (*take_peaks)(void *context);
 
     /* The present tree, if queries record what they read in it (state/readers.h). May be null: live queries then run
      * again after every entry. */

@@ -43,7 +43,7 @@
     X(events_max,              1024, 16, 65536, "events", NODE, false, "how many of the newest events are kept for clients") \
     X(request_timeout_ms,      5000, 1, 600000, "ms", NODE, true, "how long a request waits before its outcome is reported as unknown") \
     X(stop_timeout_ms,         10000, 1, 600000, "ms", NODE, true, "how long a graceful stop may take") \
-    X(entry_bytes_max,         2097152, 1024, 15728640, "bytes", NODE, false, "maximum size of one encoded command") \
+    X(entry_bytes_max,         2097152, 1024, 15728640, "bytes", NODE, true, "maximum size of one encoded command") \
     X(waiting_requests_max,    100000, 1, 10000000, "requests", NODE, true, "maximum number of requests that wait on this node; further requests are refused") \
     X(waiting_bytes_max,       268435456, 65536, 4294967296, "bytes", NODE, true, "maximum size of the requests that wait on this node; further requests are refused") \
     X(clients_max,             20000, 1, 1000000, "connections", NODE, true, "maximum number of client connections; above this only operators' requests are served") \

@@ -51,7 +51,6 @@ static const struct {
     {"append_bytes_max", "frame_bytes_max of every other node must hold it"},
     {"leases", "leases of other nodes depend on what this one promises"},
     {"clock_drift_ppm", "leases already given depend on it"},
-    {"entry_bytes_max", "frame_bytes_max of every other node must hold it"},
     {"frame_bytes_max", "messages in flight were made with it"},
 };
 

@@ -456,6 +456,7 @@ bool host_turn(struct host *host)
     submit_send_refusals(host);
     update_ready(host);
     monitor_turn(host);
+    limits_turn(host);
     arm_timer(host);
     leave(host);
     /* Steps after submit_route may have returned requests for routing. */

@@ -12,7 +12,14 @@ struct reads {
     uint64_t leader_time_ms;    /* the time in the leader's last answer to this follower */
 };
 
+/* The most that single requests have used recently. */
+struct peaks {
+    struct limit_peak request, result, memory; /* bytes */
+    struct limit_peak steps;
+};
+
 struct requests {
+    struct peaks peaks;
     size_t apply_slice_us;
     bool applied_long;    /* the last slice of applying took APPLY_LONG_US or more */
     bool deferred;        /* the last turn has left its entries to this one */
@@ -30,6 +37,9 @@ static inline bool reads_may_run(const struct host *host)
 {
     return !host->dead && !restoring(host) && !half_applied(host);
 }
+
+/* ---- limits.c ---- */
+void limits_turn(struct host *host); /* Records what the calls of this turn have used. */
 
 /* ---- reads.c ---- */
 void reads_ask(struct host *host); /* Starts a read round for the queries of this turn. */

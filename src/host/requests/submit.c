@@ -9,6 +9,7 @@
 
 #include <assert.h>
 #include <stdio.h>
+#include <string.h>
 
 #define ADMIN_WAITING_EXTRA 64
 
@@ -112,6 +113,7 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
     waiter->body = payload_copy(request->body);
     waiter->size = request->body.size;
     host->waiters.bytes += waiter->size;
+    limit_peak_add(&host->requests->peaks.request, waiter->size, waiter->arrived_us);
     if (request->kind == REQUEST_LIVE) live_admit(host, waiter);
 }
 
@@ -264,15 +266,21 @@ void submit_route(struct host *host)
 
 /* ---- deadlines and refusals ---- */
 
+static const char *way_out(const char *setting)
+{
+    if (strcmp(setting, "entry_bytes_max") == 0) return limit_way_out(LIMIT_COMMAND_SIZE);
+    return limit_way_out(strcmp(setting, "uncommitted_bytes_max") == 0 ? LIMIT_UNCOMMITTED : LIMIT_WAITING_REQUESTS);
+}
+
 /* Names the limit that was reached and its value, so that users know what to change. */
 static void send_refusal(struct host *host, struct waiter *waiter)
 {
-    char text[160], value[SETTING_TEXT_MAX];
+    char text[ERROR_TEXT_MAX], value[SETTING_TEXT_MAX];
     const char *message = waiter->message;
     if (waiter->limit != NULL) {
         const struct setting_row *row = settings_find(waiter->limit);
-        snprintf(text, sizeof text, "%s: %s is %s", error_help(waiter->code), row->name,
-                 settings_format(row, settings_get(&host->settings, row), value));
+        snprintf(text, sizeof text, "%s: %s is %s. %s", error_help(waiter->code), row->name,
+                 settings_format(row, settings_get(&host->settings, row), value), way_out(waiter->limit));
         message = text;
     }
     answer_error(host, waiter, waiter->code, message);

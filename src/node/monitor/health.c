@@ -19,7 +19,6 @@
 
 #define SILENT_TIMEOUTS 2     /* election timeouts */
 #define PENDING_ENTRIES 10000 /* waiting to be applied: more are worth a note */
-#define FULL_PERCENT    80    /* percent of state_bytes_max */
 #define MIB             1048576.0
 
 /* Flags of the status map (guide/http.md). `in`: the map within it; null: the status itself. */
@@ -180,15 +179,24 @@ static void add_addresses(struct node *node, struct health_report *report)
     }
 }
 
-/* Reports a state that is close to state_bytes_max, or too large for this node's memory. */
+/* Reports each limit that is near, with its name as the code. */
+static void add_limits(const struct node *node, struct health_report *report)
+{
+    const struct limits limits = node_limits(node);
+    char text[HEALTH_TEXT_MAX];
+    for (enum limit limit = 0; limit < LIMITS_COUNT; limit++) {
+        if (!limit_is_near(limits.of[limit])) continue;
+        bool replicated = limit_is_replicated(limit);
+        limit_write_warning(limit, limits.of[limit], text, sizeof text);
+        health_report_add(report, limit_name(limit), replicated ? "" : report->id, false, false, "%s%s",
+                          replicated ? "the cluster " : "", text);
+    }
+}
+
+/* Reports a state that is too large for this node's memory. */
 static void add_state_size(const struct host_load *load, struct health_report *report)
 {
     uint64_t kept = load->state_bytes + load->session_bytes + load->key_bytes, memory = load->memory_bytes;
-    double taken = (double)load->state_bytes / MIB, max = (double)load->state_bytes_max / MIB;
-    if (load->state_bytes_max > 0 && taken * 100 >= max * FULL_PERCENT)
-        health_report_add(report, "state_bytes", "", false, false,
-                          "the state takes %.1f of %.1f MiB (state_bytes_max, %.0f%%)%s", taken, max, taken * 100 / max,
-                          taken < max ? "" : ": commands that add to it are refused");
     if (memory > 0 && kept >= memory / 2)
         health_report_add(report, "memory", report->id, false, false,
                           "has %.0f MiB of memory, and the state and kept replies take %.0f%s", (double)memory / MIB,
@@ -291,6 +299,7 @@ bool health_write(void *context, struct buffer *out)
     add_undone(node, report);
     const struct host_load load = host_load(node->host);
     add_waits(node, &load, status.installing_index, report);
+    add_limits(node, report);
     add_state_size(&load, report);
     for (size_t i = 0; report->leads && i < status.peer_count; i++) add_peer(node, &status, &status.peers[i], report);
     if (report->leads) add_clocks(node, report);

@@ -170,8 +170,6 @@ static void write_host(struct node *node, struct buffer *out)
         {"live_queries", "distinct live queries that clients follow", load.live_views},
         {"waiting_bytes", "size of the requests that are not answered yet", load.waiting_bytes},
         {"apply_pending_entries", "committed and durable entries that are not applied yet", load.apply_pending},
-        {"state_bytes", "memory that the app's state takes, as state_bytes_max counts it", load.state_bytes},
-        {"state_bytes_max", "the limit on state_bytes; 0: no limit", load.state_bytes_max},
         {"timers_pending", "timers that the app has set", load.pending.timers},
         {"expiries_pending", "keys of the state that will expire", load.pending.expiries},
         {"sessions", "open sessions", load.sessions},
@@ -264,6 +262,20 @@ uint64_t metrics_cpu_us(void)
            (uint64_t)(usage.ru_utime.tv_usec + usage.ru_stime.tv_usec);
 }
 
+static void write_limits(const struct node *node, struct buffer *out)
+{
+    const struct limits limits = node_limits(node);
+    char label[64];
+    for (int max = 0; max <= 1; max++) {
+        const char *name = max ? "limit_max" : "limit_used";
+        family(out, name, max ? "the limit, in bytes or as a count; 0: none" : "how much of the limit is used");
+        for (enum limit limit = 0; limit < LIMITS_COUNT; limit++) {
+            snprintf(label, sizeof label, "limit=\"%s\"", limit_name(limit));
+            sample(out, name, "", label, max ? limits.of[limit].max : limits.of[limit].used);
+        }
+    }
+}
+
 static uint64_t open_descriptors(void)
 {
     uint64_t count = 0;
@@ -349,6 +361,7 @@ bool metrics_write(void *context, struct buffer *out)
     write_raft(node, out);
     write_host(node, out);
     metrics_write_io(node, NULL, out);
+    write_limits(node, out);
     write_process(out);
     write_series(node, out);
     write_timings(node, out);

@@ -11,6 +11,8 @@ bool status_write(void *node, struct buffer *out);
 bool health_write(void *node, struct buffer *out); /* false: the cluster is unavailable */
 bool metrics_write(void *node, struct buffer *out);
 
+struct limits node_limits(const struct node *node); /* Returns the use of every limit. */
+
 /* Writes the counters of turns, disk and network into a map of the status, or as metrics. Either may be null. */
 void metrics_write_io(struct node *node, struct mp_map *status, struct buffer *out);
 uint64_t metrics_cpu_us(void); /* of all threads of this process */

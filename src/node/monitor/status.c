@@ -41,6 +41,17 @@ static void write_address(struct buffer *out, const char *address)
         mp_write_nil(out);
 }
 
+static void write_limits(const struct node *node, struct buffer *out)
+{
+    const struct limits limits = node_limits(node);
+    struct mp_map all = mp_map_begin(out);
+    for (enum limit limit = 0; limit < LIMITS_COUNT; limit++) {
+        struct mp_map one = mp_map_begin(mp_put(&all, limit_name(limit)));
+        mp_put_u64(&one, "max", limits.of[limit].max);
+        mp_put_u64(&one, "used", limits.of[limit].used);
+    }
+}
+
 bool status_write(void *context, struct buffer *out)
 {
     struct node *node = context;
@@ -50,6 +61,7 @@ bool status_write(void *context, struct buffer *out)
     (void)mp_read_map(&status.host, &status.left);
     write_address(put_own(&status, "http"), node->options->http);
     mp_write_boolean(put_own(&status, "insecure"), node->options->insecure);
+    write_limits(node, put_own(&status, "limits"));
     struct mp_map counters = mp_map_begin(put_own(&status, "node_counters"));
     metrics_write_io(node, &counters, NULL);
     struct mp_map process = mp_map_begin(put_own(&status, "process"));

@@ -7,9 +7,11 @@
 
 #include "base/error.h"
 #include "base/msgpack/mp.h"
+#include "base/types/limits.h"
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <string.h>
 
 #define TRACE_LEVELS_MAX 20
 
@@ -96,11 +98,22 @@ struct slice fsm_traceback(const struct fsm *fsm)
     return slice_of(fsm->traceback.data + 1, fsm->traceback.size - 1); /* The first byte is a newline. */
 }
 
+/* Ends the message of a call that has exceeded a budget with the way out. */
+static void add_way_out(enum budget_stop stop, char text[FSM_MESSAGE_MAX])
+{
+    size_t size = strlen(text);
+    if (stop == BUDGET_STEPS) snprintf(text + size, FSM_MESSAGE_MAX - size, " %s", limit_way_out(LIMIT_COMMAND_STEPS));
+    if (stop == BUDGET_MEMORY)
+        snprintf(text + size, FSM_MESSAGE_MAX - size, ". %s", limit_way_out(LIMIT_COMMAND_MEMORY));
+    if (stop == BUDGET_BLOCK) snprintf(text + size, FSM_MESSAGE_MAX - size, ". %s", limit_way_out(LIMIT_RESULT_SIZE));
+}
+
 /* Appends a map with "code", "message" and perhaps "traceback". */
 void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
 {
     char text[FSM_MESSAGE_MAX];
     fsm_failure_text(fsm, text);
+    add_way_out(fsm->budget.stop, text);
     bool traced = fsm->budget.stop <= BUDGET_STACK && fsm->traceback.size > 0;
     struct mp_map map = mp_map_begin(reply);
     mp_put_text(&map, "code", error_name(ERROR_COMMAND_FAILED));
@@ -130,15 +143,15 @@ bool fsm_is_full(const struct fsm *fsm, uint64_t before)
 
 const char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX])
 {
-    static const char advice[] = "nothing was changed. Delete what is not needed, or raise the limit with `moonclave "
-                                 "config set state_bytes_max=...`";
+    const char *advice = limit_way_out(LIMIT_STATE);
     uint64_t bytes_max = fsm->settings.state_bytes_max;
     if (fsm->budget.stop == BUDGET_STATE)
-        snprintf(text, FSM_MESSAGE_MAX, "more than state_bytes_max, %" PRIu64 " bytes, would be added at once: %s",
+        snprintf(text, FSM_MESSAGE_MAX,
+                 "more than state_bytes_max, %" PRIu64 " bytes, would be added at once: nothing was changed. %s",
                  bytes_max, advice);
     else
         snprintf(text, FSM_MESSAGE_MAX,
-                 "the state would take %" PRIu64 " bytes, and state_bytes_max is %" PRIu64 ": %s",
+                 "the state would take %" PRIu64 " bytes, and state_bytes_max is %" PRIu64 ": nothing was changed. %s",
                  state_bytes(fsm->state), bytes_max, advice);
     return text;
 }

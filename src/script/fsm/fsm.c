@@ -346,11 +346,22 @@ static void log_failure(struct fsm *fsm, struct slice name)
     buffer_deinit(&line);
 }
 
+static void record_peaks(struct fsm *fsm, uint64_t result_bytes)
+{
+    const struct budget *budget = &fsm->budget;
+    struct machine_peaks *peaks = &fsm->peaks;
+    uint64_t steps = budget->steps_max - (uint64_t)budget->steps_left;
+    if (steps > peaks->steps) peaks->steps = steps;
+    if (budget->memory_peak > peaks->memory_bytes) peaks->memory_bytes = budget->memory_peak;
+    if (result_bytes > peaks->result_bytes) peaks->result_bytes = result_bytes;
+}
+
 static enum error_code run_call(struct fsm_call *call, enum fsm_mode mode)
 {
     struct fsm *fsm = call->fsm;
     size_t before = call->reply->size;
     enum error_code code = fsm_run(fsm, run_named, call, mode);
+    if (code == ERROR_OK) record_peaks(fsm, call->reply->size - before);
     if (code == ERROR_COMMAND_FAILED || code == ERROR_INTERNAL) {
         call->reply->size = before;
         fsm_write_failure(fsm, call->reply);
@@ -439,6 +450,14 @@ static uint64_t machine_bytes(void *context)
     return state_bytes(((const struct fsm *)context)->state);
 }
 
+static struct machine_peaks machine_take_peaks(void *context)
+{
+    struct fsm *fsm = context;
+    struct machine_peaks peaks = fsm->peaks;
+    fsm->peaks = (struct machine_peaks){0};
+    return peaks;
+}
+
 static const struct state *machine_state(void *context)
 {
     return fsm_state(context);
@@ -460,6 +479,7 @@ void fsm_machine(struct fsm *fsm, struct machine *machine)
         .hash = machine_hash,
         .encode = machine_encode,
         .bytes = machine_bytes,
+        .take_peaks = machine_take_peaks,
         .state = machine_state,
     };
     fsm_machine_snapshots(machine);

@@ -34,6 +34,7 @@ struct fsm {
     enum fsm_mode mode;
     bool loaded;
     struct machine_entry entry; /* The entry that is being applied, or was applied last. */
+    struct machine_peaks peaks;
     struct random random;
     struct slice bundle;            /* The bundle, while it is being loaded. */
     struct buffer scratch;          /* A temporary buffer, which a Lua error cannot leak. */

@@ -59,14 +59,17 @@ static void collect_all(struct budget *budget)
 
 /* ---- ticks ---- */
 
-/* Only the census decides. A small memory_used proves that the census would pass, so it is skipped then. A node whose
- * history makes memory_used large takes longer, and gives the same answer. */
+/* Only the census decides. A small memory_used proves that the command is not even near its limit, so the census is
+ * skipped then. A node whose history makes memory_used large takes longer, and gives the same answer. */
 static bool holds_too_much(lua_State *L, struct budget *budget)
 {
     if (budget->retained > budget->memory_max) return true;
-    uint64_t bytes_max = budget->memory_max - budget->retained;
-    if (census_bytes_bound(budget->memory_used) > bytes_max) collect(budget);
-    return census_bytes_bound(budget->memory_used) > bytes_max && census_exceeds(L, bytes_max);
+    struct limit_use use = {budget->retained + census_bytes_bound(budget->memory_used), budget->memory_max};
+    if (limit_is_near(use)) collect(budget);
+    use.used = budget->retained + census_bytes_bound(budget->memory_used);
+    if (limit_is_near(use)) use.used = budget->retained + census_bytes(L, use.max - budget->retained);
+    if (use.used > budget->memory_peak) budget->memory_peak = use.used;
+    return use.used > use.max;
 }
 
 /* The census takes a time that grows with the square of the depth, so in a deep recursion it is made less often. */
@@ -194,7 +197,7 @@ void budget_begin(struct budget *budget)
     if (budget->memory_used >= budget->collect_at) collect_all(budget);
     budget->commands++;
     budget->steps_left = (int64_t)budget->steps_max;
-    budget->charged = budget->steps_since_census = budget->retained = 0;
+    budget->charged = budget->steps_since_census = budget->retained = budget->memory_peak = 0;
     budget->stop = BUDGET_RUNS;
     budget->block_refused = budget->compiling = false;
     lua_sethook(budget->L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);

@@ -16,6 +16,8 @@
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
 #define MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
 
+#include "base/types/limits.h"
+
 #include <lauxlib.h>
 #include <lua.h>
 #include <stdbool.h>
@@ -45,6 +47,7 @@ struct budget {
     uint64_t steps_max, memory_max, block_max;
     const char *setting_prefix;  /* The limits' settings begin with it: "command". */
     uint64_t retained;           /* These bytes count as memory until the command ends. */
+    uint64_t memory_peak;        /* The most memory that a check has found in this command, for monitoring only. */
     uint64_t commands;           /* The number of commands that have begun in this VM. */
     uint64_t metatables_command; /* The last command that has added to the set of metatables. */
     int64_t steps_left;

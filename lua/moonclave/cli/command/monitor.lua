@@ -51,7 +51,7 @@ local FIGURES = { -- title, expression, unit, legend
   { "Voters", "max(moonclave_voters)", "none" },
   { "Entries applied", "max(rate(moonclave_entries_applied_total[$__rate_interval]))", "ops" },
   { "Elections in the last hour", "max(moonclave_term - min_over_time(moonclave_term[1h]))", "none" },
-  { "State", "max(moonclave_state_bytes)", "bytes" },
+  { "State", 'max(moonclave_limit_used{limit="state"})', "bytes" },
 }
 local OVERVIEW = "`proposals_total` `proposal_duration_seconds` `disk_persist_duration_seconds` " ..
   "`peer_lag_entries{peer}` `http_responses_total{code}` `process_resident_memory_bytes`"

@@ -144,7 +144,7 @@ static void count_frame(struct census *census, lua_Debug *frame)
     }
 }
 
-bool census_exceeds(lua_State *L, uint64_t bytes_max)
+uint64_t census_bytes(lua_State *L, uint64_t bytes_max)
 {
     int top = lua_gettop(L);
     struct census census = {.L = L, .bytes_max = bytes_max, .seen_at = top + 1, .pending_at = top + 2};
@@ -159,7 +159,7 @@ bool census_exceeds(lua_State *L, uint64_t bytes_max)
         lua_settop(L, top + 2);
     }
     lua_settop(L, top);
-    return census.bytes > bytes_max;
+    return census.bytes;
 }
 
 /* ---- the depth of the stack ---- */

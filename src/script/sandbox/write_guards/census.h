@@ -47,9 +47,9 @@ static inline uint64_t census_bytes_bound(uint64_t allocated)
 
 /* Call these two functions in a hook. Both take a time that grows with the square of the number of nested calls. */
 
-/* Does the running thread hold more than `bytes_max`? What the app made while it loaded (frozen.c) does not count. Runs
- * no Lua code and makes no string. Raises only if the system has no memory. */
-bool census_exceeds(lua_State *L, uint64_t bytes_max);
+/* Returns the bytes that the running thread holds, and stops counting above `bytes_max`. What the app made while it
+ * loaded (frozen.c) does not count. Runs no Lua code and makes no string. Raises only if the system has no memory. */
+uint64_t census_bytes(lua_State *L, uint64_t bytes_max);
 /* Is the stack above CALLS_MAX or SLOTS_MAX? `had_large_block`: the VM may have a block of LARGE_BYTES or more. */
 bool census_is_too_deep(lua_State *L, bool had_large_block);
 

@@ -1,0 +1,176 @@
+-- One scenario for each row of the table of limits. A scenario comes near its limit and sees the warning, exceeds the
+-- limit and sees the error with the way out, and then leaves the limit again while the node keeps running.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+
+local APP = [[
+local fsm = { commands = {}, queries = {} }
+function fsm.init() return {} end
+function fsm.commands.put(state, args) state[args.key] = args.size and ("v"):rep(args.size) end
+function fsm.commands.text(_, args) return ("v"):rep(args.size or 0) end
+function fsm.queries.spin(_, args) for _ = 1, tonumber(args.steps) do end end
+function fsm.queries.texts(_, args)
+  local list = {}
+  for i = 1, tonumber(args.count) do list[i] = ("v"):rep(1000) .. i end
+  for _ = 1, 200000 do end
+  return args.returns and list
+end
+return fsm
+]]
+
+-- The way out of each limit, by the limit's name.
+local WAYS_OUT = {}
+local TABLE = cluster.read_file "src/base/types/limits.h"
+for name, rest in TABLE:gmatch '\n +X%([%u_]+, +"([%l_]+)",[^"]+"[^"]+", ([^\n]+)' do
+  local setting = rest:match "OR_RAISE%(([%l_]+)%)"
+  WAYS_OUT[name] = rest:match '^"([^"]+)"' ..
+    (setting and ", or raise the limit with `moonclave config set " .. setting .. "=...`" or "")
+end
+
+-- A scenario's view of its limit, on the node `node` of the cluster `c`.
+local limit = {}
+limit.__index = limit
+
+function limit:http(...) return assert(self.c:http(self.node, ...)) end
+
+function limit:command(name, json, headers)
+  return self:http("POST", "/v1/command/" .. name, json, { headers = headers })
+end
+
+function limit:query(name, arguments) return self:http("GET", "/v1/query/" .. name .. "?" .. arguments) end
+
+function limit:set(assignment)
+  expect.exit(0, cluster.moonclave("config", "set", assignment, "--addr", self.c:address(self.node)))
+end
+
+-- Returns the use and the maximum, as the metrics have them.
+function limit:use()
+  local metrics = self:http("GET", "/metrics").body
+  local function value(kind) return tonumber(metrics:match(('limit_%s{limit="%s"} (%%d+)'):format(kind, self.name))) end
+  return value "used", value "max"
+end
+
+-- Returns the text of the limit's problem in the health report, or nil.
+function limit:warning()
+  return self:http("GET", "/v1/health").body:match('"code":"' .. self.name .. '".-"text":"(.-)"}')
+end
+
+function limit:warns()
+  local warning = cluster.eventually("health warns of " .. self.name, function() return self:warning() end)
+  assert.matches(WAYS_OUT[self.name], warning, 1, true)
+  local used, max = self:use()
+  assert.is_true(used >= 0.8 * max and max > 0, used .. " of " .. max)
+  self.warned = true
+end
+
+function limit:is_quiet()
+  cluster.eventually("health is quiet about " .. self.name, function() return not self:warning(), self:warning() end)
+end
+
+-- `text` is the body of a refusal, or a log.
+function limit:names_way_out(text)
+  assert.matches(WAYS_OUT[self.name], text, 1, true)
+  self.refused = true
+end
+
+function limit:refuses(status, answer)
+  assert.equal(status, answer.status, answer.body)
+  self:names_way_out(answer.body)
+end
+
+local function succeeds(answer) assert.equal(200, answer.status, answer.body:sub(1, 500)) end
+
+local scenarios = {}
+
+-- `options` are those of cluster.new. The cluster has one node and runs APP, unless they say otherwise.
+local function scenario(name, options, body)
+  scenarios[name] = true
+  cluster.it(name .. " warns first, names the way out, and is left without a restart", function()
+    cluster.in_folder(function(folder)
+      cluster.write_file(folder .. "/fsm.lua", APP)
+      if options.api then cluster.write_file(folder .. "/api.lua", options.api) end
+      options.nodes, options.app = options.nodes or 1, options.app or folder
+      local c <close> = cluster.started(options)
+      local self = setmetatable({ name = name, c = c, node = c:leader() }, limit)
+      local process = c.nodes[self.node].process
+      assert.is_nil(self:warning())
+      body(self)
+      self:is_quiet()
+      assert.is_true(self.warned and self.refused and not process.exited)
+    end)
+  end)
+end
+
+describe("the limit", function()
+  scenario("command_memory", { flags = { "--command-memory-max=1MiB", "--block-bytes-max=64KiB" } }, function(self)
+    succeeds(self:query("texts", "count=500"))
+    assert.is_nil(self:warning())
+    succeeds(self:query("texts", "count=900"))
+    self:warns()
+    self:refuses(500, self:query("texts", "count=1100"))
+    self:set "command_memory_max=4MiB"
+    succeeds(self:query("texts", "count=1100"))
+  end)
+
+  scenario("command_size", { flags = { "--entry-bytes-max=10000" } }, function(self)
+    local function send(size) return self:command("text", ('{"padding":"%s"}'):format(("v"):rep(size))) end
+    self:refuses(413, send(11000))
+    assert.is_nil(self:warning())
+    succeeds(send(9000))
+    self:warns()
+    self:set "entry_bytes_max=1MiB"
+    succeeds(send(11000))
+  end)
+
+  scenario("command_steps", { flags = { "--command-steps-max=100000" } }, function(self)
+    self:refuses(500, self:query("spin", "steps=110000"))
+    assert.is_nil(self:warning())
+    succeeds(self:query("spin", "steps=90000"))
+    self:warns()
+    self:set "command_steps_max=1000000"
+    succeeds(self:query("spin", "steps=110000"))
+  end)
+
+  scenario("result_size", { flags = { "--block-bytes-max=100000" } }, function(self)
+    succeeds(self:query("texts", "count=90&returns=1"))
+    self:warns()
+    self:refuses(500, self:query("texts", "count=110&returns=1"))
+    self:refuses(500, self:command("text", '{"size":110000}'))
+    self:set "block_bytes_max=1MiB"
+    succeeds(self:query("texts", "count=110&returns=1"))
+  end)
+
+  scenario("state", { flags = { "--state-bytes-max=100000" } }, function(self)
+    succeeds(self:command("put", '{"key":"a","size":90000}'))
+    self:warns()
+    self:refuses(507, self:command("put", '{"key":"b","size":20000}'))
+    succeeds(self:command("put", '{"key":"a"}'))
+    succeeds(self:command("put", '{"key":"b","size":20000}'))
+  end)
+
+  -- The leader's only follower is stopped, so nothing is committed. The long election timeout keeps the leader.
+  local flags = { "--uncommitted-bytes-max=20000", "--entry-bytes-max=10000", "--election-timeout-ms=2000" }
+  scenario("uncommitted", { nodes = 2, flags = flags }, function(self)
+    local follower = self.node == "n1" and "n2" or "n1"
+    local function send()
+      return self:command("text?timeout=0.02", ('{"padding":"%s"}'):format(("v"):rep(8500)))
+    end
+    self.c:signal(follower, "sigstop")
+    for _ = 1, 2 do assert.equal(504, send().status) end
+    self:warns()
+    self:refuses(429, send())
+    self.c:signal(follower, "sigcont")
+    self:is_quiet()
+    succeeds(self:command("text", "{}"))
+  end)
+
+  it("of every row has a scenario, and the guide lists it", function()
+    local guide = cluster.read_file "lua/moonclave/guide/operating.md"
+    local missing = {}
+    for name in pairs(WAYS_OUT) do
+      if not scenarios[name] or not guide:find("\n| `" .. name .. "` |", 1, true) then missing[#missing + 1] = name end
+    end
+    assert.same({}, missing)
+    assert.is_true(WAYS_OUT.state ~= nil)
+  end)
+end)

@@ -1,0 +1,76 @@
+/* Functions for the table of limits: everything is read from the rows in limits.h. */
+#include "base/types/limits.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#define AMOUNT_TEXT_MAX 32
+
+enum scope { NODE, CLUSTER };
+enum unit { COUNT, BYTES };
+
+static const struct {
+    const char *name;
+    enum scope scope;
+    enum unit unit;
+    const char *counts, *way_out;
+} rows[LIMITS_COUNT] = {
+#define X(constant, ...) {__VA_ARGS__},
+    LIMITS_TABLE(X)
+#undef X
+};
+
+const char *limit_name(enum limit limit)
+{
+    return rows[limit].name;
+}
+
+const char *limit_way_out(enum limit limit)
+{
+    return rows[limit].way_out;
+}
+
+bool limit_is_replicated(enum limit limit)
+{
+    return rows[limit].scope == CLUSTER;
+}
+
+bool limit_is_near(struct limit_use use)
+{
+    return use.max > 0 && (double)use.used * 100 >= (double)use.max * LIMIT_WARN_PERCENT;
+}
+
+static const char *format_amount(enum unit unit, uint64_t amount, char out[AMOUNT_TEXT_MAX])
+{
+    static const char *const suffixes[] = {"KiB", "MiB", "GiB", "TiB"};
+    double scaled = (double)amount / 1024;
+    size_t i = 0;
+    for (; scaled >= 1024 && i + 1 < sizeof suffixes / sizeof *suffixes; i++) scaled /= 1024;
+    if (unit == BYTES)
+        snprintf(out, AMOUNT_TEXT_MAX, "%.1f %s", scaled, suffixes[i]);
+    else
+        snprintf(out, AMOUNT_TEXT_MAX, "%" PRIu64, amount);
+    return out;
+}
+
+void limit_write_warning(enum limit limit, struct limit_use use, char *out, size_t size)
+{
+    char used[AMOUNT_TEXT_MAX], max[AMOUNT_TEXT_MAX];
+    snprintf(out, size, "uses %.0f%% of the limit on %s (%s of %s). %s", (double)use.used * 100 / (double)use.max,
+             rows[limit].counts, format_amount(rows[limit].unit, use.used, used),
+             format_amount(rows[limit].unit, use.max, max), rows[limit].way_out);
+}
+
+void limit_peak_add(struct limit_peak *peak, uint64_t value, uint64_t now_us)
+{
+    uint64_t period = now_us / LIMIT_PEAK_US;
+    if (period > peak->period)
+        *peak = (struct limit_peak){.period = period, .previous = period == peak->period + 1 ? peak->current : 0};
+    if (value > peak->current) peak->current = value;
+}
+
+uint64_t limit_peak_get(struct limit_peak peak, uint64_t now_us)
+{
+    limit_peak_add(&peak, 0, now_us);
+    return peak.current > peak.previous ? peak.current : peak.previous;
+}

@@ -1,0 +1,70 @@
+/*
+ * Every limit that a running service can grow into, in one table. A row yields the metrics `limit_used` and
+ * `limit_max`, an entry in the status, a warning in the health report from LIMIT_WARN_PERCENT on, and the end of the
+ * error message. spec/cluster/limits has a scenario for each row.
+ *
+ * A limit on a single call reports the most that a successful call has used recently. A call that exceeds the limit
+ * gets its own error, so a bad request does not make the cluster look unhealthy.
+ */
+#ifndef MOONCLAVE_BASE_TYPES_LIMITS_H
+#define MOONCLAVE_BASE_TYPES_LIMITS_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#define LIMIT_WARN_PERCENT 80
+#define LIMIT_PEAK_US      UINT64_C(120000000) /* A peak is reported for one to two such periods. */
+
+/* clang-format off */
+#define OR_RAISE(setting) ", or raise the limit with `moonclave config set " #setting "=...`"
+/* The rows are sorted by name. The way out of a CLUSTER limit is part of replicated replies, so its text is frozen. */
+#define LIMITS_TABLE(X) \
+    /* constant, name, scope, unit, what the limit counts, the way out */ \
+    X(COMMAND_MEMORY,   "command_memory",   CLUSTER, BYTES, "the Lua values of one command or query", "Hold fewer values at once" OR_RAISE(command_memory_max)) \
+    X(COMMAND_SIZE,     "command_size",     NODE,    BYTES, "the size of one command or query", "Send the data in several commands" OR_RAISE(entry_bytes_max)) \
+    X(COMMAND_STEPS,    "command_steps",    CLUSTER, COUNT, "the Lua instructions of one command or query", "Do the work in several calls" OR_RAISE(command_steps_max)) \
+    X(CONNECTIONS,      "connections",      NODE,    COUNT, "client connections", "Close unused connections" OR_RAISE(clients_max)) \
+    X(IDEMPOTENCY_KEYS, "idempotency_keys", CLUSTER, COUNT, "idempotency keys", "Send fewer keyed commands" OR_RAISE(idempotency_keys_max)) \
+    X(RESULT_SIZE,      "result_size",      CLUSTER, BYTES, "the size of one string or result", "Handle the data in smaller pieces" OR_RAISE(block_bytes_max)) \
+    X(SESSION_REPLIES,  "session_replies",  CLUSTER, BYTES, "the replies kept in sessions", "Close unused sessions" OR_RAISE(session_bytes_max)) \
+    X(SESSIONS,         "sessions",         CLUSTER, COUNT, "open sessions", "Close unused sessions" OR_RAISE(sessions_max)) \
+    X(STATE,            "state",            CLUSTER, BYTES, "the app's state", "Delete what is not needed" OR_RAISE(state_bytes_max)) \
+    X(UNCOMMITTED,      "uncommitted",      NODE,    BYTES, "entries that are not committed yet", "Start the missing nodes, send commands more slowly" OR_RAISE(uncommitted_bytes_max)) \
+    X(WAITING_REQUESTS, "waiting_requests", NODE,    COUNT, "requests that wait for an answer", "Send requests more slowly" OR_RAISE(waiting_requests_max))
+/* clang-format on */
+
+enum limit {
+#define X(constant, ...) LIMIT_##constant,
+    LIMITS_TABLE(X)
+#undef X
+        LIMITS_COUNT
+};
+
+/* The use of one limit, in the unit of its row. */
+struct limit_use {
+    uint64_t used, max; /* max 0: there is no limit */
+};
+
+/* The use of all limits. Each layer fills in its own rows. */
+struct limits {
+    struct limit_use of[LIMITS_COUNT];
+};
+
+const char *limit_name(enum limit limit);    /* Returns the label in metrics, such as "state". */
+const char *limit_way_out(enum limit limit); /* Returns what an operator can do, as a sentence without a period. */
+bool limit_is_replicated(enum limit limit);  /* Is the limit the cluster's, and not one node's? */
+bool limit_is_near(struct limit_use use);    /* Has the use reached LIMIT_WARN_PERCENT? */
+/* Writes the warning for a limit that is near, without a subject: "uses 85% of the limit on ...". */
+void limit_write_warning(enum limit limit, struct limit_use use, char *out, size_t size);
+
+/* The largest recent value of something that varies from call to call. Zero-initialise it. */
+struct limit_peak {
+    uint64_t period;            /* counts periods of LIMIT_PEAK_US on the monotonic clock */
+    uint64_t current, previous; /* the largest values of that period and of the one before */
+};
+
+void limit_peak_add(struct limit_peak *peak, uint64_t value, uint64_t now_us);
+uint64_t limit_peak_get(struct limit_peak peak, uint64_t now_us);
+
+#endif

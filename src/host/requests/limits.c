@@ -1,0 +1,32 @@
+/* How much of each limit the host and its machine use (base/types/limits.h). */
+#include "host/requests/requests.h"
+
+void limits_turn(struct host *host)
+{
+    if (host->machine.take_peaks == NULL || half_applied(host)) return;
+    struct machine_peaks peaks = host->machine.take_peaks(host->machine.context);
+    if (peaks.result_bytes == 0) return; /* No call has succeeded in this turn. */
+    limit_peak_add(&host->requests->peaks.steps, peaks.steps, host->now_us);
+    limit_peak_add(&host->requests->peaks.memory, peaks.memory_bytes, host->now_us);
+    limit_peak_add(&host->requests->peaks.result, peaks.result_bytes, host->now_us);
+}
+
+void host_limits(const struct host *host, struct limits *limits)
+{
+    const struct settings *settings = &host->settings;
+    const struct peaks *peaks = &host->requests->peaks;
+    const struct host_load load = host_load(host);
+    uint64_t now_us = host->ports.now_us(host->ports.context);
+    uint64_t uncommitted = host->raft != NULL ? raft_uncommitted_bytes(host->raft) : 0;
+    struct limit_use *of = limits->of;
+    of[LIMIT_COMMAND_MEMORY] = (struct limit_use){limit_peak_get(peaks->memory, now_us), settings->command_memory_max};
+    of[LIMIT_COMMAND_SIZE] = (struct limit_use){limit_peak_get(peaks->request, now_us), settings->entry_bytes_max};
+    of[LIMIT_COMMAND_STEPS] = (struct limit_use){limit_peak_get(peaks->steps, now_us), settings->command_steps_max};
+    of[LIMIT_IDEMPOTENCY_KEYS] = (struct limit_use){load.keys, settings->idempotency_keys_max};
+    of[LIMIT_RESULT_SIZE] = (struct limit_use){limit_peak_get(peaks->result, now_us), settings->block_bytes_max};
+    of[LIMIT_SESSION_REPLIES] = (struct limit_use){load.session_bytes, settings->session_bytes_max};
+    of[LIMIT_SESSIONS] = (struct limit_use){load.sessions, settings->sessions_max};
+    of[LIMIT_STATE] = (struct limit_use){load.state_bytes, settings->state_bytes_max};
+    of[LIMIT_UNCOMMITTED] = (struct limit_use){uncommitted, settings->uncommitted_bytes_max};
+    of[LIMIT_WAITING_REQUESTS] = (struct limit_use){load.waiting, settings->waiting_requests_max};
+}

@@ -1,0 +1,10 @@
+/* How much of each limit this node uses (base/types/limits.h). */
+#include "node/monitor/monitor.h"
+
+struct limits node_limits(const struct node *node)
+{
+    struct limits limits = {0};
+    host_limits(node->host, &limits);
+    server_limits(node->server, &limits);
+    return limits;
+}
