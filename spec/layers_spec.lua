@@ -70,7 +70,7 @@ local PURE = { raft = true, state = true, protocol = true, host = true }
 local SYSTEM = {}
 for name in ("arpa/inet dirent dlfcn fcntl fnmatch getopt glob grp libgen link locale malloc netdb netinet/in " ..
   "poll pthread pwd setjmp signal spawn stdatomic sys/epoll sys/file sys/ioctl sys/mman sys/prctl sys/queue " ..
-  "sys/random netinet/tcp sched sys/platform/x86 " ..
+  "sys/random sys/vfs netinet/tcp sched sys/platform/x86 " ..
   "sys/resource sys/socket sys/stat sys/statvfs sys/time sys/types sys/uio sys/un sys/utsname sys/wait termios " ..
   "threads time unistd wchar"):gmatch "%S+" do
   SYSTEM[name .. ".h"] = true

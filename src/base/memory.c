@@ -6,6 +6,11 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <unistd.h>
+
+#ifdef __GLIBC__
+#include <malloc.h>
+#endif
 
 _Noreturn void memory_fail(size_t size)
 {
@@ -77,12 +82,24 @@ void *memory_map(size_t size, bool huge)
     size_t after = (uintptr_t)mapped % MEMORY_HUGE_PAGE, before = MEMORY_HUGE_PAGE - after;
     munmap(mapped, before);
     if (after > 0) munmap(mapped + before + kept, after);
-#ifdef MADV_HUGEPAGE
-    madvise(mapped + before, kept, huge ? MADV_HUGEPAGE : MADV_NOHUGEPAGE);
-#else
-    (void)huge;
-#endif
+    memory_advise_huge(mapped + before, kept, huge);
     return mapped + before;
+}
+
+void memory_advise_huge(void *memory, size_t size, bool huge)
+{
+#ifdef MADV_HUGEPAGE
+    madvise(memory, size, huge ? MADV_HUGEPAGE : MADV_NOHUGEPAGE);
+#else
+    (void)memory, (void)size, (void)huge;
+#endif
+}
+
+/* The system rounds the size up to whole pages, so a range that shares a page with others is left alone. */
+void memory_release(void *memory, size_t size)
+{
+    size_t page = (size_t)sysconf(_SC_PAGESIZE);
+    if ((uintptr_t)memory % page == 0 && size % page == 0) madvise(memory, size, MADV_DONTNEED);
 }
 
 void memory_unmap(void *memory, size_t size)
@@ -123,6 +140,13 @@ static void *take_unused(size_t list)
     return block;
 }
 
+static void free_unused(void)
+{
+    for (size_t list = 0; list < FREE_LISTS; list++) {
+        while (unused.lists[list]) free(take_unused(list));
+    }
+}
+
 void *block_try_resize(void *block, size_t size)
 {
     size_t list = list_of(size);
@@ -149,8 +173,14 @@ void block_free(void *block, size_t size)
     *(void **)block = unused.lists[list];
     unused.lists[list] = block;
     unused.bytes += list * 16 + 8;
-    if (unused.bytes < FREE_BYTES_MAX) return;
-    for (list = 0; list < FREE_LISTS; list++) {
-        while (unused.lists[list]) free(take_unused(list));
-    }
+    if (unused.bytes >= FREE_BYTES_MAX) free_unused();
+}
+
+/* By itself glibc returns only the end of a heap. The allocators of musl and macOS return free pages unasked. */
+void memory_trim(void)
+{
+    free_unused();
+#ifdef __GLIBC__
+    malloc_trim(0);
+#endif
 }

@@ -27,6 +27,13 @@ void block_free(void *block, size_t size);
 #define MEMORY_HUGE_PAGE ((size_t)2 << 20)
 void *memory_map(size_t size, bool huge);
 void memory_unmap(void *memory, size_t size);
+void memory_advise_huge(void *memory, size_t size, bool huge); /* Changes that choice for a whole mapping. */
+/* Returns whole pages of a mapping to the system. They can be used again, with an unknown content. */
+void memory_release(void *memory, size_t size);
+
+/* Returns to the system the pages that malloc holds free, and this thread's unused blocks before that. The time grows
+ * with the number of free areas, and other threads cannot allocate meanwhile. */
+void memory_trim(void);
 
 /* Reports that `size` bytes could not be allocated, and aborts. For libraries that allocate by themselves. */
 _Noreturn void memory_fail(size_t size);

@@ -8,8 +8,8 @@
  *                             incarnation, cluster, term, voted_for; first_entry and last_entry, unless the log is
  *                             empty; committed, an index that is known to be committed; last_index and last_term, the
  *                             end of the log or else of the snapshot; snapshot = { index, term, size, state_hash };
- *                             servers, outgoing and servers_index, from the newest configuration; and exposed, which
- *                             is true if other users can read the data.
+ *                             servers, outgoing and servers_index, from the newest configuration; exposed, which
+ *                             is true if other users can read the data; and volatile, as from store_why_volatile.
  *   folder:entries(first, last, take, backwards, with_bytes)
  *                             Calls take(entry) for each entry of the log, until it returns true. An entry has index,
  *                             term, type, time_ms, chain; session and sequence, or key; payload, of a command
@@ -129,6 +129,8 @@ static int about(lua_State *L)
     lua_createtable(L, 0, 16);
     set_text(L, "folder", overview->folder);
     set_boolean(L, "exposed", store_is_exposed(overview->folder));
+    lua_pushstring(L, store_why_volatile(overview->folder));
+    lua_setfield(L, -2, "volatile");
     if (overview->has[STORE_META_IDENTITY]) {
         set_text(L, "id", overview->meta.identity.id);
         set_u64(L, "incarnation", overview->meta.identity.incarnation);

@@ -32,13 +32,28 @@ struct row {
 #define ROW(name, kind) {#name, kind, offsetof(struct node_options, name)}
 /* clang-format on */
 static const struct row rows[] = {
-    ROW(id, TEXT),          ROW(address, TEXT),     ROW(advertise, TEXT),
-    ROW(http, TEXT),        ROW(data, TEXT),        ROW(app, TEXT),
-    ROW(log_level, TEXT),   ROW(peers, LIST),       ROW(join, LIST),
-    ROW(labels, BYTES),     ROW(config, BYTES),     ROW(settings, SETTINGS),
-    ROW(secret_file, TEXT), ROW(tls_cert, TEXT),    ROW(tls_key, TEXT),
-    ROW(insecure, BOOLEAN), ROW(origins, LIST),     ROW(api_user, TEXT),
-    ROW(redis, TEXT),       ROW(log_json, BOOLEAN), ROW(stop_with_stdin, BOOLEAN),
+    ROW(id, TEXT),
+    ROW(address, TEXT),
+    ROW(advertise, TEXT),
+    ROW(http, TEXT),
+    ROW(data, TEXT),
+    ROW(app, TEXT),
+    ROW(log_level, TEXT),
+    ROW(peers, LIST),
+    ROW(join, LIST),
+    ROW(labels, BYTES),
+    ROW(config, BYTES),
+    ROW(settings, SETTINGS),
+    ROW(secret_file, TEXT),
+    ROW(tls_cert, TEXT),
+    ROW(tls_key, TEXT),
+    ROW(insecure, BOOLEAN),
+    ROW(origins, LIST),
+    ROW(api_user, TEXT),
+    ROW(temporary_data, BOOLEAN),
+    ROW(redis, TEXT),
+    ROW(log_json, BOOLEAN),
+    ROW(stop_with_stdin, BOOLEAN),
 };
 
 /* Reads a string as a C string, in place: moves it back by one byte, over its header, so that a zero fits after it. */

@@ -50,12 +50,13 @@ struct node {
     uv_timer_t timer;     /* calls host_timer */
     uint64_t deadline_us; /* when the host wants to be called; 0: never */
     uint64_t armed_us;    /* when the timer will fire; 0: not running */
-    uv_timer_t stop_timer;
+    uv_timer_t stop_timer, trim_timer;
     uv_signal_t signals[2];
     uv_pipe_t standard_input; /* its loop is null: not watched */
 
     raft_index leader_commit; /* as in the last hello of a leader */
     bool exposed; /* store_is_exposed, at the start; asked again only while true, because the disk may stall */
+    const char *volatile_data; /* store_why_volatile, unless the data is meant to be temporary */
     bool stopping, stopped;
     enum exit_status status;
     uint64_t started_ms;
@@ -77,6 +78,10 @@ struct host_ports ports_for_host(struct node *node);
 struct server_ports ports_for_server(struct node *node);
 void ports_start_threads(struct node *node); /* starts the log thread and the snapshot thread */
 void ports_stopped(void *node);              /* ends the event loop after this turn */
+
+/* ---- trim.c: returns freed memory to the system ---- */
+void trim_open(struct node *node);
+void trim_close(struct node *node);
 
 /* ---- app.c: the scripts ---- */
 void app_open(struct node *node);

@@ -210,6 +210,7 @@ static void close_all(struct node *node)
     app_close(node);
     peers_close(node);
     overview_close(node);
+    trim_close(node);
     snapshot_thread_stop(node->snapshot_thread);
     log_thread_stop(node->log_thread);
     host_free(node->host);
@@ -231,6 +232,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
     struct error error;
     node->started_ms = net_turn_ms(node->net);
     overview_open(node);
+    trim_open(node);
     peers_open(node);
     app_open(node);
     emit_started(node);
@@ -247,6 +249,9 @@ static enum exit_status serve(struct node *node, struct slice bundle)
         if (options->redis != NULL) log_write(LOG_LEVEL_INFO, "node", "Redis clients on %s", options->redis);
         if (options->insecure)
             log_write(LOG_LEVEL_WARN, "node", "--insecure: any client that reaches this node has full control");
+        if (node->volatile_data != NULL)
+            log_write(LOG_LEVEL_WARN, "node", "%s is on %s: put the data folder on a disk", options->data,
+                      node->volatile_data);
         host_start(node->host, store_durable(node->store));
         net_request_turn(node->net);
         while (!node->stopped) uv_run(&node->loop, UV_RUN_ONCE);
@@ -288,6 +293,7 @@ static enum exit_status open_and_run(struct node *node, struct slice bundle)
     enum error_code code = store_open(&options, &node->store, &error);
     if (code == ERROR_OK) code = read_last_entries(node, &error);
     node->exposed = store_is_exposed(options.folder);
+    if (!node->options->temporary_data) node->volatile_data = store_why_volatile(options.folder);
     enum exit_status status = code == ERROR_OK ? run(node, bundle) : print_error(&error);
     if (code == ERROR_CORRUPT) node_suggest_doctor(node);
     store_entries_free(&node->last_entries);

@@ -46,6 +46,7 @@ struct node_options {
     struct setting_sources sources; /* where each setting comes from */
     const char *tls_cert, *tls_key; /* of the HTTP and Redis ports; null: they do not speak TLS */
     struct node_list origins;       /* of web pages that may send requests: "https://shop.example" */
+    bool temporary_data;            /* the data may be lost: a folder on tmpfs draws no warning */
     bool insecure;                  /* no secret, although other machines can reach the node */
     const char *log_level;          /* null: info */
     bool log_json;                  /* log lines are JSON objects */

@@ -1,6 +1,7 @@
 /*
  * The memory of all trees of a process. A small block has no header: it lies in a slab with blocks of the same size.
- * An empty slab can serve any size. Slabs are cut from chunks, and an empty chunk returns to the system.
+ * An empty slab can serve any size. Slabs are cut from chunks, and an empty chunk returns to the system. So do the
+ * pages of empty slabs in other chunks, when state_release_memory is called. Blocks never move.
  *
  * The first chunks have ordinary pages, which are touched only when needed, so a small state takes little memory. Later
  * chunks are huge pages: a large state causes few page faults and few TLB misses.
@@ -24,20 +25,26 @@
 #define SLAB_HEAD    64 /* a block of 64 bytes is one cache line */
 #define CHUNK_SLABS  (MEMORY_HUGE_PAGE / SLAB_BYTES)
 #define SMALL_CHUNKS 2
+#define STEP_SLABS   128 /* released in one call, in about a millisecond */
 
 struct slab {
     struct slab *next, **link; /* among the open slabs of its size, or the empty slabs; a full slab is in no list */
     void *freed;               /* each freed block points to the next */
     uint32_t size, used, capacity;
-    uint32_t chunk_used; /* in a chunk's first slab: how many of the chunk's slabs are not among the empty ones */
+
+    /* The first slab of a chunk has these. Its pages are never released. */
+    uint16_t chunk_used;                   /* slabs that are neither empty nor bare */
+    bool huge;                             /* the chunk has huge pages, unless slabs of it were released */
+    uint64_t bare;                         /* a bit for each slab without pages: it was never used, or was released */
+    struct slab *next_chunk, **chunk_link; /* among the chunks that have bare slabs */
 };
+static_assert(sizeof(struct slab) <= SLAB_HEAD && CHUNK_SLABS == 64, "a slab's head has one bit for each slab");
 
 static struct {
     struct slab *open[BLOCK_MAX / POOL_STEP + 1];
     struct slab *empty;
     size_t empty_count, chunks;
-    uint8_t *newest; /* chunk */
-    size_t uncut;    /* slabs at its end */
+    struct slab *with_bare; /* the chunks that have bare slabs */
 } pool;
 
 static struct slab *start_of(void *inside, size_t bytes)
@@ -59,14 +66,43 @@ static void delist(struct slab *slab)
     if (slab->next) slab->next->link = slab->link;
 }
 
+static void enlist_chunk(struct slab *chunk)
+{
+    chunk->next_chunk = pool.with_bare;
+    chunk->chunk_link = &pool.with_bare;
+    if (chunk->next_chunk) chunk->next_chunk->chunk_link = &chunk->next_chunk;
+    pool.with_bare = chunk;
+}
+
+static void delist_chunk(struct slab *chunk)
+{
+    *chunk->chunk_link = chunk->next_chunk;
+    if (chunk->next_chunk) chunk->next_chunk->chunk_link = chunk->chunk_link;
+}
+
+static struct slab *slab_at(struct slab *chunk, size_t position)
+{
+    return (void *)((uint8_t *)chunk + position * SLAB_BYTES);
+}
+
+/* Takes a bare slab, or the first slab of a new chunk. */
 static struct slab *cut_slab(void)
 {
-    if (pool.uncut == 0) {
-        pool.newest = memory_map(MEMORY_HUGE_PAGE, ++pool.chunks > SMALL_CHUNKS);
-        pool.uncut = CHUNK_SLABS;
-        start_of(pool.newest, MEMORY_HUGE_PAGE)->chunk_used = CHUNK_SLABS;
+    struct slab *chunk = pool.with_bare;
+    if (!chunk) {
+        bool huge = ++pool.chunks > SMALL_CHUNKS;
+        chunk = memory_map(MEMORY_HUGE_PAGE, huge);
+        chunk->huge = huge;
+        chunk->bare = ~UINT64_C(1);
+        enlist_chunk(chunk);
+        return chunk;
     }
-    return (void *)(pool.newest + (CHUNK_SLABS - pool.uncut--) * SLAB_BYTES);
+    struct slab *slab = slab_at(chunk, (size_t)__builtin_ctzll(chunk->bare));
+    chunk->bare &= chunk->bare - 1;
+    if (chunk->bare != 0) return slab;
+    delist_chunk(chunk);
+    if (chunk->huge) memory_advise_huge(chunk, MEMORY_HUGE_PAGE, true);
+    return slab;
 }
 
 static __attribute__((noinline)) struct slab *open_slab(size_t size)
@@ -75,15 +111,28 @@ static __attribute__((noinline)) struct slab *open_slab(size_t size)
     if (slab) {
         delist(slab);
         pool.empty_count--;
-        start_of(slab, MEMORY_HUGE_PAGE)->chunk_used++;
     } else {
         slab = cut_slab();
     }
+    start_of(slab, MEMORY_HUGE_PAGE)->chunk_used++;
     slab->freed = NULL;
+    slab->used = 0;
     slab->size = (uint32_t)size;
     slab->capacity = (uint32_t)((SLAB_BYTES - SLAB_HEAD) / size);
     enlist(&pool.open[size / POOL_STEP], slab);
     return slab;
+}
+
+static void unmap_chunk(struct slab *chunk)
+{
+    for (size_t i = 0; i < CHUNK_SLABS; i++) {
+        if (chunk->bare >> i & 1) continue;
+        delist(slab_at(chunk, i));
+        pool.empty_count--;
+    }
+    if (chunk->bare != 0) delist_chunk(chunk);
+    pool.chunks--;
+    memory_unmap(chunk, MEMORY_HUGE_PAGE);
 }
 
 /* A chunk's worth of empty slabs stays, so that a state of constant size makes no system calls. */
@@ -93,11 +142,35 @@ static void close_slab(struct slab *slab)
     delist(slab);
     enlist(&pool.empty, slab);
     pool.empty_count++;
-    if (--chunk->chunk_used > 0 || pool.empty_count < 2 * CHUNK_SLABS) return;
-    for (size_t i = 0; i < CHUNK_SLABS; i++) delist((void *)((uint8_t *)chunk + i * SLAB_BYTES));
-    pool.empty_count -= CHUNK_SLABS;
-    pool.chunks--;
-    memory_unmap(chunk, MEMORY_HUGE_PAGE);
+    if (--chunk->chunk_used == 0 && pool.empty_count >= 2 * CHUNK_SLABS) unmap_chunk(chunk);
+}
+
+/* Without the advice, the system would fill the gaps of the chunk again to make a huge page of it. */
+static void release_slab(struct slab *chunk, struct slab *slab)
+{
+    delist(slab);
+    pool.empty_count--;
+    if (chunk->bare == 0) enlist_chunk(chunk);
+    chunk->bare |= UINT64_C(1) << (size_t)((uint8_t *)slab - (uint8_t *)chunk) / SLAB_BYTES;
+    if (chunk->huge) memory_advise_huge(chunk, MEMORY_HUGE_PAGE, false);
+    memory_release(slab, SLAB_BYTES);
+}
+
+/* The first slabs of the list stay, because they are used next. */
+bool state_release_memory(void)
+{
+    struct slab **link = &pool.empty;
+    for (size_t kept = 0; *link && kept < 2 * CHUNK_SLABS; kept++) link = &(*link)->next;
+    for (size_t released = 0; *link;) {
+        struct slab *slab = *link, *chunk = start_of(slab, MEMORY_HUGE_PAGE);
+        if (slab == chunk) {
+            link = &slab->next;
+            continue;
+        }
+        if (released++ == STEP_SLABS) return true;
+        release_slab(chunk, slab);
+    }
+    return false;
 }
 
 void *pool_alloc(size_t size)

@@ -125,6 +125,8 @@ uint64_t state_grown(const struct state *state);
 /* Returns the records that were read or changed to their compact form, if there are more than `spared`. Invalidates
  * cursors, borrowed strings, and the pointers and tags of tables without a reference. Does nothing in a transaction. */
 void state_pack(struct state *state, size_t spared);
+/* Returns some of the free memory of this process's trees to the system. true: there is more, so call it again. */
+bool state_release_memory(void);
 
 /* ---- reading ---- */
 /* These two return NIL or null if the key has no such value. */

@@ -14,6 +14,10 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#ifdef __linux__
+#include <sys/vfs.h>
+#endif
+
 /* ---- helpers ---- */
 
 static char *resolve(sqlite3_vfs *vfs, const char *folder)
@@ -112,6 +116,23 @@ bool store_is_exposed(const char *folder)
     bool found = stat(folder, &outer) == 0 && stat(database, &inner) == 0;
     sqlite3_free_filename((char *)(uintptr_t)database);
     return found && (outer.st_mode & (S_IXGRP | S_IXOTH)) != 0 && (inner.st_mode & (S_IRGRP | S_IROTH)) != 0;
+}
+
+/* The numbers are those of statfs(2). */
+const char *store_why_volatile(const char *folder)
+{
+#ifdef __linux__
+    struct statfs found;
+    if (statfs(folder, &found) != 0) return NULL;
+    switch ((uint32_t)found.f_type) {
+    case 0x01021994: return "tmpfs, which loses it at a reboot";
+    case 0x858458f6: return "ramfs, which loses it at a reboot";
+    case 0x794c7630: return "an overlay, which loses it when the container is replaced";
+    default: break;
+    }
+#endif
+    (void)folder;
+    return NULL;
 }
 
 void store_names_deinit(struct store_names *names)

@@ -45,6 +45,9 @@ void store_close(struct store *store);
 enum error_code store_check(const struct store *store, struct error *error);
 /* Can other users of this machine read the database in this folder? Only for the system's own file system. */
 bool store_is_exposed(const char *folder);
+/* If the folder's file system does not last, returns a literal such as "tmpfs, which loses it at a reboot". Otherwise,
+ * and on other systems than Linux, returns null. */
+const char *store_why_volatile(const char *folder);
 
 /* What was found at open; owned by the store. Valid until the first store_persist. */
 const struct raft_durable *store_durable(const struct store *store);

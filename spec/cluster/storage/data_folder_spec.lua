@@ -178,4 +178,27 @@ describe("a data folder", function()
     assert(os.rename(data[2] .. ".moved", data[2]))
     assert.are.equal(0, (run("repair", "doctor", data[2], "--alone")))
   end)
+
+  cluster.it("on tmpfs draws a warning in the log, in health and from doctor, unless it is meant to be lost", function()
+    if not cluster.read_file "/proc/mounts":find " /dev/shm tmpfs " then return pending "/dev/shm is not a tmpfs" end
+    local uv = require "luv"
+    local set = os.getenv "MOONCLAVE_TEMPORARY_DATA"
+    local data = assert(uv.fs_mkdtemp "/dev/shm/moonclave-spec-XXXXXX")
+    local _ <close> = setmetatable({}, { __close = function()
+      if set then uv.os_setenv("MOONCLAVE_TEMPORARY_DATA", set) end
+      cluster.remove(data)
+    end })
+    uv.os_unsetenv "MOONCLAVE_TEMPORARY_DATA"
+    local c <close> = cluster.new { nodes = 1 }
+    local warning = "on tmpfs, which loses it at a reboot: put the data folder on a disk"
+    c.nodes.n1.data = data
+    c:start()
+    assert.matches(warning, c:log "n1", 1, true)
+    assert.matches(warning, expect.exit(1, run("health", "--addr=" .. c:address "n1")), 1, true)
+    c:stop "n1"
+    assert.matches(warning, expect.exit(0, run("repair", "doctor", data, "--alone")), 1, true)
+    c.flags = { "--temporary-data" }
+    c:start()
+    assert.not_matches("tmpfs", c:http("n1", "GET", "/v1/health").body)
+  end)
 end)

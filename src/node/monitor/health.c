@@ -86,6 +86,9 @@ static void add_own_problems(struct node *node, struct health_report *report)
     if (node->exposed && (node->exposed = store_is_exposed(node->options->data)))
         health_report_add(report, "exposed", report->id, false, false,
                           "has a data folder that other users can read: chmod 700 %.80s", node->options->data);
+    if (node->volatile_data != NULL)
+        health_report_add(report, "volatile", report->id, false, false,
+                          "keeps its data on %s: put the data folder on a disk", node->volatile_data);
     add_text(report, buffer_slice(&status), "app", "error", "the app does not load");
     add_text(report, buffer_slice(&status), "policy", "problem", "the membership policy fails");
     buffer_deinit(&status);

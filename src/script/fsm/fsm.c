@@ -112,6 +112,13 @@ static void close_fsm(struct fsm *fsm)
     state_free(fsm->state);
 }
 
+void fsm_collect(struct fsm *fsm)
+{
+    if (!fsm->L || fsm->budget.running) return;
+    lua_settop(fsm->L, 0);
+    budget_collect_if_due(&fsm->budget);
+}
+
 void fsm_free(struct fsm *fsm)
 {
     if (!fsm) return;

@@ -16,6 +16,8 @@ struct state;
  * block_bytes_max. Free it with fsm_free. */
 struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text), void *log_context);
 void fsm_free(struct fsm *fsm);
+/* Frees what a large command or query has left in Lua's heap, which would otherwise stay until the next one. */
+void fsm_collect(struct fsm *fsm);
 void fsm_machine(struct fsm *fsm, struct machine *machine); /* Fills the table; its context is the fsm. */
 
 /* Does the app have a command, or a query, of this name? false for both before it is loaded. */

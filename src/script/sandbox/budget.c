@@ -194,7 +194,8 @@ static enum budget_stop memory_stop(const struct budget *budget)
 /* Setting the hook also restarts Lua's count, so the ticks do not depend on the command before. */
 void budget_begin(struct budget *budget)
 {
-    if (budget->memory_used >= budget->collect_at) collect_all(budget);
+    budget_collect_if_due(budget);
+    budget->running = true;
     budget->commands++;
     budget->steps_left = (int64_t)budget->steps_max;
     budget->charged = budget->steps_since_census = budget->retained = budget->memory_peak = 0;
@@ -228,6 +229,12 @@ void budget_finish(struct budget *budget, int status)
 {
     if (budget->exhausted || (status == LUA_ERRMEM && budget->stop == BUDGET_RUNS)) budget->stop = memory_stop(budget);
     lua_sethook(budget->L, NULL, 0, 0);
+    budget->running = false;
+}
+
+void budget_collect_if_due(struct budget *budget)
+{
+    if (budget->memory_used >= budget->collect_at) collect_all(budget);
 }
 
 void budget_charge(lua_State *L, uint64_t steps)

@@ -55,6 +55,7 @@ struct budget {
     uint64_t steps_since_census;
     int64_t slice_left; /* The steps until a sliced coroutine yields. */
     bool sliced;
+    bool running;          /* A command has begun, and has not finished. */
     bool in_script;        /* A client's script runs on its share of the steps. */
     bool ticked_in_script; /* The last tick fell in Lua 5.1 code, not in a function of the app. */
     bool compiling;        /* Lua's compiler runs, and its strings are not charged. */
@@ -94,6 +95,8 @@ int64_t budget_begin_script(struct budget *budget);
 void budget_end_script(struct budget *budget, int64_t withheld);
 /* Ends a command whose outermost call has returned `status`: completes `stop`, and removes the hook. */
 void budget_finish(struct budget *budget, int status);
+/* Makes the collection that the next command would begin with, if one is due. Call it between commands. */
+void budget_collect_if_due(struct budget *budget);
 void budget_interrupt(struct budget *budget); /* Makes the next instruction tick. */
 
 /* These two take steps from the budget, and raise when too few are left. */

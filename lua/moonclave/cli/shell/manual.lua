@@ -92,6 +92,9 @@ API for clients from Lua scripts.
   lines[#lines + 1] = [[
 .SH ENVIRONMENT
 .TP
+.B MOONCLAVE_TEMPORARY_DATA
+if set, a data folder on tmpfs or on a container's overlay draws no warning.
+.TP
 .B NO_COLOR
 if set and not empty, turns colours off. They are also off if the output is not a
 terminal.

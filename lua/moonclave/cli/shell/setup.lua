@@ -92,6 +92,7 @@ function M.plan_nodes(options, folder, ports, http_ports)
       "--peers=" .. table.concat(peers, ","), "--data=" .. folder .. "/" .. id, "--stop-with-stdin" }
     if options[1] then table.insert(words, 3, options[1]) end
     if options.redis_port then words[#words + 1] = "--redis-port=" .. options.redis_port + i - 1 end
+    if not options.data then words[#words + 1] = "--temporary-data" end
     if options.log_level then words[#words + 1] = "--log-level=" .. options.log_level end
     if options.config then words[#words + 1] = "--config=" .. options.config end
     for name, value in pairs(options.settings) do words[#words + 1] = ("--%s=%d"):format(name, value) end

@@ -229,6 +229,9 @@ local function text_of(case, meaning, steps)
   if case.about.exposed then
     lines[#lines + 1] = "warning: other users of this machine can read the data: chmod 700 " .. case.about.folder
   end
+  if case.about.volatile and not os.getenv "MOONCLAVE_TEMPORARY_DATA" then
+    lines[#lines + 1] = ("warning: the data is on %s: put the data folder on a disk"):format(case.about.volatile)
+  end
   add(case.damaged and "damaged" or "found", case.findings, line_of_finding)
   add("what it means", meaning, function(line) return line end)
   add("the others", case.peers, line_of_peer)
@@ -250,7 +253,8 @@ local function answer_of(case, meaning, steps)
     node = { cluster = about.cluster or "", first_index = about.first_entry or 0, id = about.id or "",
       last_index = about.last_index, last_term = about.last_term, members = members, snapshot_index = snapshot.index,
       snapshot_size = snapshot.size, term = about.term or 0, voted_for = about.voted_for or "" },
-    exposed = about.exposed, peers = peers, sound = not case.damaged and not case.lost_from, steps = steps }
+    exposed = about.exposed, peers = peers, sound = not case.damaged and not case.lost_from, steps = steps,
+    volatile = about.volatile ~= nil }
 end
 
 return {

@@ -1,0 +1,60 @@
+-- A running node returns the memory of deleted data to the system.
+local cluster = require "support.cluster"
+local moonclave = require "moonclave"
+
+local MIB = 1 << 20
+
+-- Every `spared`-th item is kept, so that no large area of memory becomes free as a whole.
+local APP = [[
+local fsm = { commands = {}, queries = {} }
+function fsm.init() return { items = {} } end
+function fsm.commands.fill(state, c)
+  local value = ("v"):rep(c.size)
+  for i = c.from, c.to do state.items[-i] = value end
+end
+function fsm.commands.thin(state, c)
+  for i = 1, c.count do
+    if i % c.spared ~= 0 then state.items[-i] = nil end
+  end
+end
+function fsm.queries.waste(_, c)
+  local list = {}
+  for i = 1, c.count do list[i] = ("v"):rep(c.size) .. i end
+  return #list
+end
+function fsm.queries.intact(state, c)
+  local value, found = ("v"):rep(c.size), 0
+  for _, item in pairs(state.items) do found = found + (item == value and 1 or 0) end
+  return found
+end
+return fsm
+]]
+
+describe("a node", function()
+  local sanitized = require "support.shell".read(cluster.program):find("__asan_init", 1, true)
+
+  cluster.it("returns the memory of small items, of large items and of a query's garbage, and uses it again", function()
+    if sanitized then return pending "the sanitizer has an allocator of its own" end
+    local c <close> = cluster.new { nodes = 1 }
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, APP)
+    c:start()
+    local client <close> = assert(moonclave.connect { addresses = { c:address "n1" }, timeout = 60 })
+    local function resident() return client:call "status".process.resident_bytes end
+    local function propose(...) assert.is_nil(select(2, client:propose(...))) end
+    local empty = resident()
+
+    propose("fill", { from = 1, to = 40000, size = 900 })
+    propose("fill", { from = 40001, to = 44000, size = 9000 })
+    assert.is_true(resident() > empty + 64 * MIB)
+    propose("thin", { count = 44000, spared = 1000 })
+    assert.equal(4000, client:query("waste", { count = 4000, size = 9000 }))
+    cluster.eventually("the memory is returned", function()
+      return resident() < empty + 20 * MIB, ("%.1f MiB stay"):format((resident() - empty) / MIB)
+    end)
+
+    assert.equal(40, client:query("intact", { size = 900 }))
+    propose("fill", { from = 50001, to = 90000, size = 900 })
+    assert.equal(40040, client:query("intact", { size = 900 }))
+  end)
+end)
