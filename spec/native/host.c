@@ -412,6 +412,7 @@ static struct request check_request(lua_State *L, int table)
     for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
         if (strcmp(field_text(L, table, "kind"), kinds[i]) == 0) kind = (enum request_kind)i;
     }
+    if (strcmp(field_text(L, table, "kind"), "live") == 0) kind = REQUEST_LIVE;
     return (struct request){
         .kind = kind,
         .consistency = field_boolean(L, table, "stale")   ? CONSISTENCY_STALE

@@ -33,6 +33,11 @@ local reads = {
   key = function(t, q) return type(t[q.k]) == "table" or t[q.k] end,
   whole = function(t) return t end,
   copy = function(t) return copy(t) end,
+  sum = function(t)
+    local sum = 0
+    for _, v in pairs(t) do sum = sum + (type(v) == "table" and tonumber(v[1]) or 0) end
+    return sum
+  end,
   length = function(t) return #t end,
   count = function(t) return count(t) end,
   pairs = function(t) return list(pairs(t)) end,
@@ -132,6 +137,22 @@ describe("a live query", function()
       next_result()
       c:propose("write", { { how = "set", path = { "x", 17000 }, k = 1, v = i } })
       assert.same({ i }, next_result()[17000])
+    end
+  end)
+
+  it("keeps a small read set after a large scan, and still ignores writes to other tables", function()
+    local c <close> = sim.cluster { app = folder, nodes = 1 }
+    local many = {}
+    for i = 1, 17000 do many[i] = { 0 } end
+    set(c, "x", many)
+    local next_result = c:live("read", { how = "sum", path = { "x" } }, { timeout = 0.1 })
+    assert.equal(0, next_result())
+    set(c, "y", 1)
+    assert.is_nil(next_result())
+    assert.equal(1, runs(c, "n1"))
+    for i, at in ipairs { 1, 17000 } do
+      c:propose("write", { { how = "set", path = { "x", at }, k = 1, v = 1 } })
+      assert.equal(i, next_result())
     end
   end)
 

@@ -163,10 +163,10 @@ static void push_value(lua_State *L, struct slice bytes)
 }
 
 /* Notes a write in a buffer, because Lua must not collect garbage or raise an error inside a commit. */
-static void note_write(void *context, uint64_t path_hash, const struct state_key *key)
+static void note_write(void *context, const struct state_table *table, const struct state_key *key)
 {
     mp_write_array(context, key != NULL ? 2 : 1);
-    mp_write_integer(context, (int64_t)path_hash);
+    mp_write_integer(context, (int64_t)state_table_path(table));
     if (key != NULL) tree_write_key(*key, context);
 }
 
@@ -184,7 +184,7 @@ static int apply(lua_State *L)
     struct host *host = replica->host;
     struct raft_entry entry = check_entry(L);
     struct buffer written = {0};
-    const struct state_observer observer = {note_write, &written};
+    const struct state_observer observer = {.wrote = note_write, .context = &written};
     if (entry.index != host->apply->applied + 1 || raft_entry_chain(&entry, host->apply->log_chain) != entry.chain)
         host_fail(host, ERROR_CORRUPT,
                   "entry %" PRIu64 " does not continue the state at index %" PRIu64

@@ -1,18 +1,21 @@
 /*
- * Read sets (readers.h). A dependency is the hash of something that can be read: a key, the keys with a prefix, or the
- * order of a list. A write looks up the few dependencies that it affects; each dependency lists its readers.
+ * Read sets (readers.h). A dependency is the hash of something that can be read: a key, the keys with a prefix, the
+ * order of a list, or all that is within a table. A write looks up the few dependencies that it affects; each
+ * dependency lists its readers.
  */
 #include "state/readers.h"
 
 #include "base/memory.h"
 #include "state/internal.h"
 
-#define READS_MAX  16384 /* a reader with more depends on anything */
-#define PREFIX_MAX 63    /* bytes; a longer prefix is cut */
+#define READS_MAX  4096 /* a reader with more becomes coarse */
+#define COARSE_MAX 256  /* a coarse reader with more depends on anything */
+#define LARGE_KEYS 64   /* a table with so many keys is large */
+#define PREFIX_MAX 63   /* bytes; a longer prefix is cut */
 #define SLOTS_MIN  64
 
 /* A dependency's hash is a path's hash plus one of these. */
-enum { READ_KEY, READ_TABLE, READ_ORDER, READ_PREFIX, READ_ANYTHING };
+enum { READ_KEY, READ_TABLE, READ_ORDER, READ_PREFIX, READ_WITHIN, READ_ANYTHING };
 
 struct state_dependency {
     uint64_t hash;
@@ -25,6 +28,7 @@ struct state_read {
     struct state_dependency *dependency;
     struct state_read *next, **back; /* among the dependency's reads */
     struct state_read *earlier;      /* among the reader's reads */
+    uint64_t coarse_hash;            /* the dependency that replaces this one when the reader becomes coarse */
 };
 
 struct state_reader *state_reading;
@@ -59,11 +63,9 @@ static uint64_t prefix_hash(uint64_t path, struct slice key, size_t size)
 
 /* ---- reads ---- */
 
-static void add_read(uint64_t hash)
+static void add_dependency(struct state_reader *reader, uint64_t hash, uint64_t coarse_hash)
 {
-    struct state_reader *reader = state_reading;
     struct state_readers *readers = reader->readers;
-    if (reader->count >= READS_MAX) hash = READ_ANYTHING;
     if (readers->count == readers->slot_count) grow(readers);
     struct state_dependency **at = find(readers, hash), *dependency = *at;
     if (dependency && dependency->reads->reader == reader) return;
@@ -73,16 +75,51 @@ static void add_read(uint64_t hash)
         readers->count++;
     }
     struct state_read *read = pool_alloc(sizeof *read);
-    *read = (struct state_read){reader, dependency, dependency->reads, &dependency->reads, reader->reads};
+    *read = (struct state_read){reader, dependency, dependency->reads, &dependency->reads, reader->reads, coarse_hash};
     if (read->next) read->next->back = &read->next;
     dependency->reads = reader->reads = read;
     reader->count++;
 }
 
+static void make_coarse(struct state_reader *reader)
+{
+    uint64_t *hashes = memory_alloc(reader->count * sizeof *hashes);
+    size_t count = 0;
+    for (const struct state_read *read = reader->reads; read; read = read->earlier) hashes[count++] = read->coarse_hash;
+    state_reader_forget(reader);
+    reader->coarse = true;
+    reader->readers->coarse_count++;
+    for (size_t i = 0; i < count; i++) add_dependency(reader, hashes[i], hashes[i]);
+    memory_free(hashes);
+}
+
+/* Returns the largest among a table and the tables around it, or null if none of them is large. */
+static const struct state_table *largest_around(const struct state_table *table)
+{
+    const struct state_table *largest = table;
+    while (table->depth > 1) {
+        table = table->parent;
+        if (table->count >= largest->count) largest = table;
+    }
+    return largest->count >= LARGE_KEYS ? largest : NULL;
+}
+
+/* Notes a read of something within `table`. */
+static void add_read(const struct state_table *table, uint64_t hash)
+{
+    struct state_reader *reader = state_reading;
+    if (reader->everything) return;
+    const struct state_table *large = largest_around(table);
+    uint64_t coarse_hash = large ? large->path + READ_WITHIN : hash;
+    add_dependency(reader, reader->coarse ? coarse_hash : hash, coarse_hash);
+    if (reader->count > READS_MAX) make_coarse(reader);
+    if (reader->coarse && reader->count > COARSE_MAX) state_read_anything();
+}
+
 void state_read_key(const struct state_table *table, struct state_key key)
 {
-    add_read(path_of(table, key) + READ_KEY);
-    if (!key.is_string) add_read(table->path + READ_ORDER);
+    add_read(table, path_of(table, key) + READ_KEY);
+    if (!key.is_string) add_read(table, table->path + READ_ORDER);
 }
 
 /* Returns the bytes that all keys of the range begin with. */
@@ -101,29 +138,33 @@ void state_read_range(const struct state_table *table, const struct state_range 
     struct slice prefix = range ? prefix_of(range) : (struct slice){0};
     size_t size = prefix.size < PREFIX_MAX ? prefix.size : PREFIX_MAX;
     if (size > 0) state_reading->readers->prefix_sizes |= UINT64_C(1) << size;
-    add_read(size > 0 ? prefix_hash(table->path, prefix, size) : table->path + READ_TABLE);
+    add_read(table, size > 0 ? prefix_hash(table->path, prefix, size) : table->path + READ_TABLE);
 }
 
 static void visit_read(struct state_key key, struct state_slot *slot, void *parent)
 {
     if (slot->type == STATE_TABLE) state_read_deep(slot->table);
-    if (slot->type == SLOT_PACKED) add_read(path_below(*(uint64_t *)parent, key) + READ_TABLE);
+    if (slot->type == SLOT_PACKED) add_read(parent, path_of(parent, key) + READ_TABLE);
 }
 
 void state_read_deep(const struct state_table *table)
 {
-    uint64_t path = table->path;
-    add_read(table->nested < READS_MAX ? path + READ_TABLE : READ_ANYTHING);
-    if (table->nested > 0 && table->nested < READS_MAX) table_each(table, visit_read, &path);
+    add_read(table, table->path + READ_TABLE);
+    if (table->nested > 0) table_each(table, visit_read, (void *)table);
 }
 
 void state_read_anything(void)
 {
-    add_read(READ_ANYTHING);
+    if (state_reading->everything) return;
+    state_reader_forget(state_reading);
+    add_dependency(state_reading, READ_ANYTHING, READ_ANYTHING);
+    state_reading->everything = true;
 }
 
 void state_reader_forget(struct state_reader *reader)
 {
+    if (reader->coarse) reader->readers->coarse_count--;
+    reader->coarse = reader->everything = false;
     for (; reader->reads; reader->count--) {
         struct state_read *read = reader->reads;
         struct state_dependency *dependency = read->dependency;
@@ -149,9 +190,14 @@ static void touch(struct state_readers *readers, uint64_t hash)
     }
 }
 
-static void wrote(void *context, uint64_t path, const struct state_key *key)
+static void wrote(void *context, const struct state_table *table, const struct state_key *key)
 {
     struct state_readers *readers = context;
+    const uint64_t path = table->path;
+    for (; readers->coarse_count > 0; table = table->parent) {
+        touch(readers, table->path + READ_WITHIN);
+        if (table->depth == 1) break;
+    }
     touch(readers, path + READ_TABLE);
     touch(readers, key ? path_below(path, *key) + READ_KEY : path + READ_ORDER);
     for (uint64_t sizes = key && key->is_string ? readers->prefix_sizes : 0; sizes; sizes &= sizes - 1) {
@@ -162,7 +208,8 @@ static void wrote(void *context, uint64_t path, const struct state_key *key)
 
 void state_readers_touch(const struct state *state, const struct state_table *table, struct state_key key)
 {
-    if (state->observer && state->observer->wrote == wrote) wrote(state->observer->context, table->path, &key);
+    if (state->observer && state->observer->wrote == wrote && table->status == TABLE_ATTACHED)
+        wrote(state->observer->context, table, &key);
 }
 
 void state_readers_advance(struct state_readers *readers)
@@ -172,7 +219,8 @@ void state_readers_advance(struct state_readers *readers)
 
 void state_readers_init(struct state_readers *readers, void (*touched)(void *, struct state_reader *), void *context)
 {
-    *readers = (struct state_readers){.observer = {wrote, readers}, .touched = touched, .context = context};
+    *readers = (struct state_readers){
+        .observer = {.wrote = wrote, .context = readers}, .touched = touched, .context = context};
     grow(readers);
 }
 

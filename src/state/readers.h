@@ -3,6 +3,9 @@
  * A reader may be told without need, but never misses a write. The cost of a write does not depend on the readers that
  * it leaves alone.
  *
+ * A read set stays small. When a reader has read thousands of keys, one read of a whole large table replaces all reads
+ * within that table.
+ *
  * A reader reaches a table through its parents, and notes those reads too. So replacing a table needs no special case.
  * Replacing the root or the whole tree is not noticed.
  */
@@ -15,8 +18,10 @@ struct state_reader { /* initially zero */
     struct state_readers *readers;
     struct state_read *reads;
     size_t count;
+    bool coarse;     /* it notes large tables instead of the reads within them */
+    bool everything; /* its only read is state_read_anything */
 };
-#define STATE_READ_BYTES 72 /* the most memory that one read takes */
+#define STATE_READ_BYTES 80 /* the most memory that one read takes */
 
 struct state_readers {
     struct state_observer observer;                              /* for state_observe */
@@ -24,6 +29,7 @@ struct state_readers {
     void *context;
     struct state_dependency **slots;
     size_t slot_count, count;
+    size_t coarse_count;   /* readers */
     uint64_t prefix_sizes; /* bit n: a prefix of n bytes was read */
 };
 

@@ -437,6 +437,11 @@ void state_observe(const struct state *state, const struct state_observer *obser
     ((struct state *)state)->observer = observer; /* its content stays the same */
 }
 
+uint64_t state_table_path(const struct state_table *table)
+{
+    return table->path;
+}
+
 uint64_t state_path_hash(uint64_t parent, const struct state_key *key)
 {
     return key ? path_below(parent, *key) : ROOT_PATH;
@@ -449,7 +454,7 @@ static void notify_observer(const struct state *state)
         const struct state_table *table = record->kind == RECORD_ROOT ? state->root : record->table;
         bool keyed = record->kind == RECORD_PUT || record->kind == RECORD_REMOVE;
         if (table && table->status == TABLE_ATTACHED)
-            state->observer->wrote(state->observer->context, table->path, keyed ? &record->key : NULL);
+            state->observer->wrote(state->observer->context, table, keyed ? &record->key : NULL);
     }
 }
 

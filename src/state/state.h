@@ -225,13 +225,14 @@ struct state_table *state_system_root(const struct state *state);           /* n
 void state_put_system_root(struct state *state, struct state_table *built); /* takes a table from state_build */
 
 /* ---- observing which keys a transaction writes, for `inspect replay` and readers.h ---- */
-/* state_commit calls `wrote` for each write to a table that is still in the tree. `path` is the hash of that table's
- * path. A null key means that any key may have changed. */
+/* state_commit calls `wrote` for each write to a table that is still in the tree. A null key means
+ * that any key may have changed. */
 struct state_observer {
-    void (*wrote)(void *context, uint64_t path, const struct state_key *key);
+    void (*wrote)(void *context, const struct state_table *table, const struct state_key *key);
     void *context;
 };
 void state_observe(const struct state *state, const struct state_observer *observer); /* borrowed; null: none */
+uint64_t state_table_path(const struct state_table *table); /* the path hash of a table in the tree */
 /* Returns the path hash of the table at `key` in the table with the path hash `parent`; for a null key, the root's. */
 uint64_t state_path_hash(uint64_t parent, const struct state_key *key);
 

@@ -3,8 +3,10 @@
  * one such request after another. The node that is asked answers from its own state, whatever its role.
  *
  * All requests for the same query and arguments share a view: the newest result, and what the query has read. A write
- * to any of that makes the view dirty. A dirty view runs at once, unless it has run within PACE_US.
- * A batch has no such pause: a Redis client waits for it in a command that blocks.
+ * to any of that makes the view dirty. A dirty view runs at once, unless it has run within PACE_US, or has not
+ * paid for its last run yet (debts.h). A batch only pays: a Redis client waits for it in a command that blocks. A
+ * request that still lacks its first result after half of its time has the view run in spite of its debt, as a plain
+ * query would.
  *
  * A request first takes part in a read round, so its result is not older than any result that a node has given before.
  * Indexes could not promise that: the tag may come from another cluster. Only a tag of this very process saves the
@@ -17,6 +19,7 @@
 #include "base/types/batch.h"
 #include "base/hash.h"
 #include "base/memory.h"
+#include "host/requests/debts.h"
 #include "state/readers.h"
 
 #include <string.h>
@@ -24,14 +27,17 @@
 #define PACE_US   20000
 #define TICK_US   80000   /* how long the time may stand still after that pause */
 #define UNUSED_US 1000000 /* a view outlives its last request, because the next one usually follows */
+#define CHEAP_US  1000    /* a view whose last run took less goes before the others */
 #define SLOTS     16384
 
 enum view_stage {
-    VIEW_DUE,     /* dirty, and runs as soon as possible */
-    VIEW_RESTING, /* has just run */
-    VIEW_IDLE,    /* not dirty, and requests wait */
-    VIEW_TIMED,   /* not dirty, requests wait, and the result depends on the time */
-    VIEW_UNUSED,  /* no request waits */
+    VIEW_DUE,           /* dirty, and runs as soon as possible */
+    VIEW_DUE_EXPENSIVE, /* the same, after all cheap views */
+    VIEW_RESTING,       /* has just run */
+    VIEW_OWING,         /* has rested, but still has a debt */
+    VIEW_IDLE,          /* not dirty, and requests wait */
+    VIEW_TIMED,         /* not dirty, requests wait, and the result depends on the time */
+    VIEW_UNUSED,        /* no request waits */
     VIEW_STAGES
 };
 
@@ -42,7 +48,10 @@ struct view {
     struct view *beside;       /* the next view in its hash slot */
     enum view_stage stage;
     uint64_t since_us; /* when it entered that stage */
+    struct debt debt;
     bool dirty, timed;
+    bool expensive; /* its last run took CHEAP_US or more */
+    bool needed;    /* it runs in spite of its debt */
     enum error_code code;
     struct blob *result; /* null: it has not run yet */
     uint64_t hash;       /* of code and result; 0: none */
@@ -54,6 +63,7 @@ struct view {
 /* Exists only while there are views. */
 struct live {
     struct state_readers readers;
+    struct debts debts;
     struct {
         struct view *first, **end;
     } queues[VIEW_STAGES];
@@ -89,9 +99,23 @@ static void move(struct host *host, struct view *view, enum view_stage stage)
 static void settle(struct host *host, struct view *view)
 {
     if (view->stage == VIEW_RESTING && host->now_us < view->since_us + PACE_US) return;
-    enum view_stage stage = view->dirty ? VIEW_DUE : view->timed ? VIEW_TIMED : VIEW_IDLE;
+    enum view_stage stage = view->timed ? VIEW_TIMED : VIEW_IDLE;
+    if (view->dirty) stage = view->expensive ? VIEW_DUE_EXPENSIVE : VIEW_DUE;
     if (view->waiters.count == 0) stage = VIEW_UNUSED;
+    if (debt_is_open(&view->debt) && (stage == VIEW_UNUSED || (view->dirty && !view->needed))) stage = VIEW_OWING;
     if (stage != view->stage) move(host, view, stage);
+}
+
+static void pay_debts(struct host *host)
+{
+    for (struct debt *debt; (debt = debts_pay(&host->requests->live->debts, host->now_us)) != NULL;)
+        settle(host, (struct view *)(void *)((char *)debt - offsetof(struct view, debt)));
+}
+
+static struct view *first_due(const struct live *live)
+{
+    struct view *cheap = live->queues[VIEW_DUE].first;
+    return cheap != NULL ? cheap : live->queues[VIEW_DUE_EXPENSIVE].first;
 }
 
 static void touched(void *host, struct state_reader *reader)
@@ -165,6 +189,7 @@ void live_close(struct host *host)
     }
     observe(host, NULL);
     state_readers_deinit(&live->readers);
+    debts_deinit(&live->debts);
     memory_free(live);
     host->requests->live = NULL;
 }
@@ -315,6 +340,11 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
     struct view *view = *at;
     waiter->live_min_ms = min_ms < MACHINE_NEVER - 1 ? min_ms : host->system->clock_ms + 1;
     waiter_move_to(&host->waiters, waiter, WAITER_WATCHING, &view->waiters);
+    bool goes_on = waiter->consistency == CONSISTENCY_STALE && waiter->live_hash == view->hash && view->hash != 0;
+    if (goes_on && waiter->live_until_us > waiter->deadline_us)
+        set_deadline(host, waiter, waiter->live_until_us);
+    else if (waiter->deadline_us > host->now_us)
+        waiter_wake_at(&host->waiters, waiter, host->now_us + (waiter->deadline_us - host->now_us) / 2);
     if (!view->dirty) offer(host, view, waiter);
     settle(host, view);
 }
@@ -322,24 +352,45 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
 void live_leave(struct host *host, struct waiter *waiter, bool answers)
 {
     struct view *view = (struct view *)(void *)((char *)waiter->list - offsetof(struct view, waiters));
-    if (!answers)
+    if (!answers) {
         waiter_free(&host->waiters, waiter);
-    else if (view->result != NULL && waiter->live_hash == view->hash)
+    } else if (host->now_us < waiter->deadline_us) { /* half of its time is over */
+        view->needed = true;
+        set_deadline(host, waiter, waiter->deadline_us);
+    } else if (view->result != NULL && waiter->live_hash == view->hash) {
         send_result(host, view, waiter);
-    else
+    } else {
         answer_error(host, waiter, ERROR_UNAVAILABLE, "this node was too busy to run the query in time: try again");
+    }
     settle(host, view);
 }
 
 /* ---- a turn ---- */
 
+/* The view stays, without a result, until it has paid for its run. */
 static void refuse(struct host *host, struct view *view)
 {
     for (struct waiter *waiter; (waiter = view->waiters.first) != NULL;) {
         waiter->limit = "waiting_bytes_max";
         answer_later(host, waiter, ERROR_OVERLOADED, NULL);
     }
-    view_free(host, view);
+    host->requests->live->bytes -= view->bytes - (sizeof *view + view->query.size);
+    view->bytes = sizeof *view + view->query.size;
+    view->hash = 0;
+    state_reader_forget(&view->reader);
+    blob_unref(view->result);
+    view->result = NULL;
+}
+
+/* Charges the view for the time since began_us. A process that was suspended meanwhile does not pay for all of that. */
+static void charge(struct host *host, struct view *view, uint64_t began_us)
+{
+    uint64_t cost_us = host_now(host) - began_us, cost_us_max = host->settings.request_timeout_ms * 1000;
+    debts_add(&host->requests->live->debts, &view->debt, cost_us < cost_us_max ? cost_us : cost_us_max);
+    view->expensive = cost_us >= CHEAP_US;
+    view->needed = false;
+    settle(host, view);
+    pay_debts(host);
 }
 
 static void run(struct host *host, struct view *view)
@@ -374,7 +425,6 @@ static void run(struct host *host, struct view *view)
         next = waiter->next;
         offer(host, view, waiter);
     }
-    settle(host, view);
 }
 
 /* Returns when the first view of the stage will have been in it for lasts_us, or 0 if there is none. */
@@ -389,16 +439,20 @@ bool live_turn(struct host *host, uint64_t until_us)
     struct live *live = host->requests->live;
     struct view *view;
     if (live == NULL) return false;
+    host_now(host);
+    pay_debts(host);
     while ((view = live->queues[VIEW_RESTING].first) != NULL && host->now_us >= view->since_us + PACE_US)
         settle(host, view);
     while ((view = live->queues[VIEW_UNUSED].first) != NULL && host->now_us >= view->since_us + UNUSED_US)
         view_free(host, view);
-    while ((view = live->queues[VIEW_DUE].first) != NULL && reads_may_run(host)) {
+    while ((view = first_due(live)) != NULL && reads_may_run(host)) {
+        uint64_t began_us = host->now_us;
         run(host, view);
-        if (until_us > 0 && host_now(host) >= until_us) break;
+        charge(host, view, began_us);
+        if (until_us > 0 && host->now_us >= until_us) break;
     }
     if (live->urgent || (tick_us(live) != 0 && host->now_us >= tick_us(live))) tick(host);
-    bool more = live->queues[VIEW_DUE].first != NULL && reads_may_run(host);
+    bool more = first_due(live) != NULL && reads_may_run(host);
     if (live->count == 0) live_close(host);
     return more;
 }
@@ -409,6 +463,7 @@ uint64_t live_wakes_us(const struct host *host)
     if (live == NULL) return 0;
     if (!host->ready) return host->now_us;
     uint64_t at_us = sooner(ends_us(live, VIEW_RESTING, PACE_US), ends_us(live, VIEW_UNUSED, UNUSED_US));
+    if (live->queues[VIEW_OWING].first != NULL) at_us = sooner(at_us, debts_next_us(&live->debts));
     return sooner(at_us, sooner(tick_us(live), cut_off_us(host)));
 }
 

@@ -53,7 +53,7 @@ void reads_deinit(struct host *host);
 void live_admit(struct host *host, struct waiter *waiter); /* Turns a LIVE request into a query with `live` set. */
 void live_route(struct host *host, struct waiter *waiter);
 void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms); /* Called where a plain query would run. */
-void live_leave(struct host *host, struct waiter *waiter, bool answers);   /* Ends an overdue or cancelled request. */
+void live_leave(struct host *host, struct waiter *waiter, bool answers);   /* The request wakes, or is cancelled. */
 void live_propose_clock_entry(struct host *host); /* A leader proposes one unless the replicated time is recent. */
 void live_close(struct host *host);
 size_t live_views(const struct host *host);
