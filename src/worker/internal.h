@@ -36,6 +36,7 @@ struct worker {
     uint64_t heartbeat, taken;         /* as the page had them at the last tick */
     unsigned quiet_ticks;              /* without progress */
     unsigned ending_ticks;             /* since its fault or LINK_STOP */
+    uint64_t memory_max;               /* api_memory_max when the worker was started */
     char fault[17];                    /* the id of its fault in the log and in answers; empty: it had none */
 };
 
@@ -50,7 +51,7 @@ struct workers {
     struct worker *trial;       /* loads the newest bundle; null: none does */
     bool untried;               /* it is not known yet whether the newest bundle loads */
     bool stopped;               /* the host answers nothing any more */
-    struct buffer newest, good; /* LINK_LOAD for the newest bundle, and for the last one that has loaded; or empty */
+    struct buffer newest, good; /* the newest app, and the last one that has loaded, as in LINK_LOAD; or empty */
     struct jobs waiting;
     size_t job_bytes; /* of all jobs */
     struct {

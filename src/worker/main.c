@@ -381,6 +381,7 @@ static void turn(uv_prepare_t *prepare)
     flush();
     if (wait_ms >= 0) uv_timer_start(&self.alarm, alarm_fired, (uint64_t)wait_ms, 0);
     uv_update_time(&self.loop);
+    if (self.api != NULL) SET_ON_PAGE(memory_used, api_memory_used(self.api));
     SET_ON_PAGE(heartbeat, 0);
 }
 

@@ -230,8 +230,8 @@ static void received(void *context)
         valid = receive(worker, &head, body);
     if (worker->state == WORKER_DEAD) return;
     net_stream_consume(worker->stream, input.size - rest.size);
-    bool reads = net_stream_queued(worker->stream) <= settings->waiting_bytes_max + settings->api_memory_max / 2;
-    if (!valid || !reads || head.size > settings->api_memory_max / 2) {
+    bool reads = net_stream_queued(worker->stream) <= settings->waiting_bytes_max + worker->memory_max / 2;
+    if (!valid || !reads || head.size > worker->memory_max / 2) {
         fail_worker(worker, reads ? "sent a message that is not valid" : "asked for more than it read", 0);
         terminate(worker);
     }
@@ -256,7 +256,14 @@ static struct worker *start(struct workers *pool, const struct buffer *load)
     }
     worker->jobs = (struct jobs){TAILQ_HEAD_INITIALIZER(worker->jobs.all), .worker = worker};
     net_stream_bind(worker->stream, &events, worker);
-    worker_send(worker, (struct link_head){.type = LINK_LOAD}, buffer_slice(load), NOTHING);
+    worker->memory_max = pool->settings->api_memory_max;
+    const struct link_setup setup = {
+        .memory_max = worker->memory_max,
+        .files_max = pool->settings->api_files_max,
+        .user = pool->options.user,
+        .group = pool->options.group,
+    };
+    worker_send(worker, (struct link_head){.type = LINK_LOAD}, slice_of(&setup, sizeof setup), buffer_slice(load));
     while (*last != NULL) last = &(*last)->next;
     return *last = worker;
 }
@@ -290,6 +297,7 @@ static void tick(uv_timer_t *timer)
     struct workers *pool = timer->data;
     for (struct worker **at = &pool->all, *worker; (worker = *at) != NULL;) {
         if (worker->state != WORKER_DEAD) check_progress(worker);
+        if (worker->state == WORKER_SERVING && worker->memory_max != pool->settings->api_memory_max) retire(worker);
         if (worker->state == WORKER_DEAD && worker_reap(worker)) {
             *at = worker->next;
             memory_free(worker);
@@ -334,12 +342,6 @@ static void maintain(void *context)
 void workers_load(struct workers *pool, struct slice names)
 {
     const struct slice bundle = buffer_slice(&pool->app->bundle);
-    const struct link_setup setup = {
-        .memory_max = pool->settings->api_memory_max,
-        .files_max = pool->settings->api_files_max,
-        .user = pool->options.user,
-        .group = pool->options.group,
-    };
     if (pool->trial != NULL) terminate(pool->trial);
     buffer_clear(&pool->newest);
     maintain_later(pool);
@@ -351,7 +353,6 @@ void workers_load(struct workers *pool, struct slice names)
                   "commands and queries need the role admin");
         server_api_failed(pool->server);
     } else {
-        buffer_append(&pool->newest, &setup, sizeof setup);
         mp_write_string(&pool->newest, bundle);
         mp_write_string(&pool->newest, names);
         mp_write_string(&pool->newest, buffer_slice(&pool->app->config));
@@ -430,6 +431,16 @@ struct workers_report workers_report(const struct workers *pool)
         report.requests += at->jobs.count;
     }
     return report;
+}
+
+void workers_limits(const struct workers *pool, struct limits *limits)
+{
+    struct limit_use *use = &limits->of[LIMIT_WORKER_MEMORY];
+    *use = (struct limit_use){.max = pool->settings->api_memory_max / 2};
+    for (const struct worker *at = pool->all; at != NULL; at = at->next) {
+        uint64_t used = at->state == WORKER_SERVING ? at->page->memory_used : 0;
+        if (used > use->used) use->used = used;
+    }
 }
 
 /* A fault is only a note, not a problem, once the worker is replaced. */

@@ -36,6 +36,7 @@ struct workers_report {
     uint64_t requests; /* that wait for a handler's answer */
 };
 struct workers_report workers_report(const struct workers *pool);
+void workers_limits(const struct workers *pool, struct limits *limits); /* Fills in the row of the workers. */
 /* Appends the list `tasks` of the node's status. */
 void workers_write_tasks(const struct workers *pool, struct buffer *out);
 /* Adds the recent failures of workers and tasks to the node's health report. */

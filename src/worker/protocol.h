@@ -51,12 +51,13 @@ struct link_setup {
 /* The node can read the page when the worker has stalled or died, and the worker writes it without a system call. */
 #define LINK_CLOSED (UINT64_C(1) << 63)
 struct link_page {
-    _Atomic uint64_t begun;     /* counts jobs. After the node has added LINK_CLOSED, no other one begins */
-    _Atomic uint64_t taken;     /* counts the messages that the worker has read */
-    _Atomic uint64_t heartbeat; /* changes whenever the worker begins some work; 0: it is idle */
-    _Atomic uint64_t running;   /* the exchange whose handler runs; 0: none */
-    _Atomic uint64_t stalled;   /* from the node: the heartbeat that LINK_INTERRUPT is meant for */
-    char script[64];            /* the route or task that runs, such as "GET /kv/:key"; empty: none */
+    _Atomic uint64_t begun;       /* counts jobs. After the node has added LINK_CLOSED, no other one begins */
+    _Atomic uint64_t taken;       /* counts the messages that the worker has read */
+    _Atomic uint64_t heartbeat;   /* changes whenever the worker begins some work; 0: it is idle */
+    _Atomic uint64_t running;     /* the exchange whose handler runs; 0: none */
+    _Atomic uint64_t stalled;     /* from the node: the heartbeat that LINK_INTERRUPT is meant for */
+    _Atomic uint64_t memory_used; /* the bytes of Lua values when the worker last became idle */
+    char script[64];              /* the route or task that runs, such as "GET /kv/:key"; empty: none */
 };
 
 #define NOTHING ((struct slice){0})

@@ -164,6 +164,25 @@ describe("the limit", function()
     succeeds(self:command("text", "{}"))
   end)
 
+  local api = [[
+    local kept = {}
+    return { routes = { ["POST /keep/:count"] = function(request)
+      for i = 1, tonumber(request.params.count) do kept[#kept + 1] = ("v"):rep(100000) .. i end
+      collectgarbage()
+      return 200, tostring(#kept)
+    end } }
+  ]]
+  scenario("worker_memory", { api = api, flags = { "--api-memory-max=64MiB" } }, function(self)
+    succeeds(self:http("POST", "/keep/290"))
+    self:warns()
+    assert.equal(500, self:http("POST", "/keep/100").status)
+    self:names_way_out(self.c:log(self.node))
+    succeeds(self:http("POST", "/keep/1"))
+    self:set "api_memory_max=256MiB"
+    cluster.eventually("a new worker serves", function() return self:http("POST", "/keep/0").body:match "^0" end)
+    succeeds(self:http("POST", "/keep/390"))
+  end)
+
   it("of every row has a scenario, and the guide lists it", function()
     local guide = cluster.read_file "lua/moonclave/guide/operating.md"
     local missing = {}

@@ -31,7 +31,8 @@
     X(SESSIONS,         "sessions",         CLUSTER, COUNT, "open sessions", "Close unused sessions" OR_RAISE(sessions_max)) \
     X(STATE,            "state",            CLUSTER, BYTES, "the app's state", "Delete what is not needed" OR_RAISE(state_bytes_max)) \
     X(UNCOMMITTED,      "uncommitted",      NODE,    BYTES, "entries that are not committed yet", "Start the missing nodes, send commands more slowly" OR_RAISE(uncommitted_bytes_max)) \
-    X(WAITING_REQUESTS, "waiting_requests", NODE,    COUNT, "requests that wait for an answer", "Send requests more slowly" OR_RAISE(waiting_requests_max))
+    X(WAITING_REQUESTS, "waiting_requests", NODE,    COUNT, "requests that wait for an answer", "Send requests more slowly" OR_RAISE(waiting_requests_max)) \
+    X(WORKER_MEMORY,    "worker_memory",    NODE,    BYTES, "the Lua values of api.lua in one worker", "Look for a table that only grows" OR_RAISE(api_memory_max))
 /* clang-format on */
 
 enum limit {

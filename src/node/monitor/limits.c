@@ -6,5 +6,6 @@ struct limits node_limits(const struct node *node)
     struct limits limits = {0};
     host_limits(node->host, &limits);
     server_limits(node->server, &limits);
+    workers_limits(node->workers, &limits);
     return limits;
 }

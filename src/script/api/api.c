@@ -5,6 +5,7 @@
 #include "script/api/internal.h"
 
 #include "base/memory.h"
+#include "base/types/limits.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
 
@@ -173,7 +174,12 @@ static void run(struct api *api, struct exchange *exchange, int values)
     vm_enter(vm, api->ports.budget_ms);
     int status = lua_resume(L, vm->L, values, &results);
     vm_leave(vm);
-    if (status == LUA_ERRMEM && api->ports.fault) vm_fault(L, "ran out of memory (api_memory_max)");
+    if (status == LUA_ERRMEM && api->ports.fault) {
+        char text[ERROR_TEXT_MAX];
+        snprintf(text, sizeof text, "api.lua has no memory left. %s", limit_way_out(LIMIT_WORKER_MEMORY));
+        api->ports.log(api->ports.context, LOG_LEVEL_ERROR, text);
+        vm_fault(L, "ran out of memory (api_memory_max)");
+    }
     if (api->ports.runs) api->ports.runs(api->ports.context, 0, "");
     bool yielded = status == LUA_YIELD && !vm->exhausted, is_task = exchange->term != 0;
     if (yielded && results == 1 && vm_is_wait(L, -1) && exchange->request_id) {

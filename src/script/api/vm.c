@@ -82,6 +82,11 @@ void api_interrupt(struct api *api, const char *what)
     lua_sethook(api->running != NULL ? api->running->thread.L : vm->L, check_budget, LUA_MASKCOUNT, 1);
 }
 
+size_t api_memory_used(const struct api *api)
+{
+    return api->vm != NULL ? api->vm->heap.used : 0;
+}
+
 /* ---- threads ---- */
 
 struct thread vm_take_thread(struct vm *vm)
