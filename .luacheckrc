@@ -17,5 +17,6 @@ files["examples/redis"] = { std = "fsm" }
 files["examples/counter"] = { std = "fsm" }
 files["lua/moonclave/cli/new"] = { std = "+fsm+busted" }
 files["spec"] = { std = "+busted" }
+files["spec/support/ledger"] = { std = "fsm" }
 files["spec/sim/timed/fsm.lua"] = { std = "fsm" }
 files["spec/sim/timed/alarms.lua"] = { std = "fsm" }

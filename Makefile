@@ -77,8 +77,8 @@ SIM_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/sim/*.c)
 EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path examples/kv/sim.lua) \
                   lua/moonclave/guide/README.md)
 
-.PHONY: all program modules natives release static check test asan mutants fuzz bench compare-redis compare-lua soak \
-        reference format lint lint-lua lint-c lint-format clean help install uninstall
+.PHONY: all program modules natives release static check test asan mutants fuzz bench compare-redis compare-lua \
+        seeds soak reference format lint lint-lua lint-c lint-format clean help install uninstall
 all: program
 
 # What is installed: the contents of a rock.
@@ -212,10 +212,14 @@ PROGRAMS ?= 1000000
 compare-lua: $(BUILD)/lua/moonclave/fsm.so $(BUILD)/spec/native/machine.so
 	BUILD=$(BUILD) ./scripts/verify/lua-diff/run sandbox $(PROGRAMS)
 
-# Simulated clusters for a given time: make soak MINUTES=60
+# Simulated clusters for a given time: make seeds MINUTES=60
 MINUTES ?= 10
-soak: natives
-	BUILD=$(BUILD) ./scripts/verify/soak $(MINUTES)
+seeds: natives
+	BUILD=$(BUILD) ./scripts/verify/seeds $(MINUTES)
+
+# Real nodes with default settings, under load and kills: make soak MINUTES=60
+soak: all
+	@ulimit -n 4096; $(RUN_LUA) scripts/bench/soak.lua $(MINUTES)
 
 reference:
 	cd lua && lua5.4 -e 'io.write(dofile("moonclave/cli/docs/reference.lua").page "moonclave/meta")' >moonclave/guide/reference.md
@@ -262,7 +266,8 @@ help:
 	@echo '  make reference      write the reference of the guide, after a change in lua/moonclave/meta'
 	@echo 'Verify (scripts/README.md)'
 	@echo '  make asan           all specs under AddressSanitizer and UndefinedBehaviorSanitizer'
-	@echo '  make soak           simulated clusters for MINUTES=$(MINUTES)'
+	@echo '  make seeds          simulated clusters for MINUTES=$(MINUTES)'
+	@echo '  make soak           real nodes under load and kills for MINUTES=$(MINUTES)'
 	@echo '  make fuzz           libFuzzer on each protocol for MINUTES=$(MINUTES)'
 	@echo '  make mutants        switch off each condition of src/raft and src/host: a seed or a spec must fail'
 	@echo '  make compare-redis  send the same requests to examples/redis and to a real Redis'

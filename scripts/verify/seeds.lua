@@ -1,5 +1,5 @@
--- Runs simulated clusters for some time, with seeds that the specs do not use. `make soak` calls this.
---   scripts/verify/soak [MINUTES] [FIRST_SEED]
+-- Runs simulated clusters for some time, with seeds that the specs do not use. `make seeds` calls this.
+--   scripts/verify/seeds [MINUTES] [FIRST_SEED]
 -- It takes turns of about a minute: the simulator's own workload, and the key-value example, each on the model of the
 -- store and on the real store. For a violation it prints the command that replays it, and goes on. The last line has
 -- the totals. The exit code is 1 if there was a violation.
@@ -9,7 +9,7 @@ local search = require "sim.search"
 local minutes = tonumber(arg[1] or 10)
 local seed = math.tointeger(tonumber(arg[2] or os.time()))
 if not minutes or minutes <= 0 or not seed then
-  io.stderr:write "usage: scripts/verify/soak [MINUTES] [FIRST_SEED]\n"
+  io.stderr:write "usage: scripts/verify/seeds [MINUTES] [FIRST_SEED]\n"
   os.exit(2)
 end
 
@@ -61,7 +61,7 @@ end
 local rounds = {
   function() own() end, function() own "sqlite" end, function() example "model" end, function() example "sqlite" end,
 }
-say("soak: %g minutes, from seed %d on", minutes, seed)
+say("%g minutes, from seed %d on", minutes, seed)
 repeat
   for _, round in ipairs(rounds) do
     if os.time() < ends then round() end
@@ -69,6 +69,6 @@ repeat
   seed = seed + CHUNK
 until os.time() >= ends
 
-say("soak: %d seeds, %d violations, %.2f simulated hours, %d steps, %d s", totals.seeds, totals.violations,
+say("%d seeds, %d violations, %.2f simulated hours, %d steps, %d s", totals.seeds, totals.violations,
   totals.hours, totals.steps, os.time() - began)
 os.exit(totals.violations == 0 and 0 or 1)
