@@ -44,5 +44,6 @@ void node_fatal(void *context, const struct error *error)
     const struct node *node = context;
     log_write(LOG_LEVEL_ERROR, "node", "%s: stops at once: %s", node->options->id, error->text);
     if (error->code == ERROR_CORRUPT) node_suggest_doctor(node);
+    output_finish();
     _exit((int)exit_status_of(error->code == ERROR_OK ? ERROR_INTERNAL : error->code));
 }

@@ -13,6 +13,7 @@
 #include "node/disk/log_thread.h"
 #include "node/disk/snapshot_thread.h"
 #include "node/node.h"
+#include "node/output.h"
 #include "script/fsm/fsm.h"
 #include "server/auth.h"
 #include "server/events.h"

@@ -91,6 +91,7 @@ static void node_stop(struct node *node, const char *why)
 {
     if (node->stopping) {
         log_write(LOG_LEVEL_WARN, "node", "%s again: stops at once", why);
+        output_finish();
         _exit(EXIT_FAILED);
     }
     node->stopping = true;
@@ -324,6 +325,7 @@ enum exit_status node_run(const struct node_options *options)
     if (options->log_level != NULL) (void)log_level_from_name(options->log_level, &log_threshold);
     log_node = options->id;
     log_as_json = options->log_json;
+    output_start(options->data);
     enum error_code code = write_guards_verify(&error);
     if (code == ERROR_OK) code = find_api_user(&node, &error);
     if (code == ERROR_OK && options->app != NULL) {

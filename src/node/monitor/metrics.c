@@ -166,6 +166,7 @@ static void write_host(struct node *node, struct buffer *out)
         {"api_workers", "processes that serve api.lua", workers.serving},
         {"api_requests", "requests that wait for a handler of api.lua", workers.requests},
         {"api_worker_faults_total", "workers that stalled, crashed or did not start", workers.faults},
+        {"log_lines_dropped_total", "lines of stderr and stdout that were not read in time", output_dropped_lines()},
         {"waiting_requests", "requests that are not answered yet", load.waiting},
         {"live_queries", "distinct live queries that clients follow", load.live_views},
         {"waiting_bytes", "size of the requests that are not answered yet", load.waiting_bytes},
