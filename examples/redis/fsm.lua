@@ -31,10 +31,11 @@ local function query_of(name, run)
 end
 
 -- Waiting clients are served after the whole command, also if that is a transaction or a script.
-local function command_of(name, run, blocks)
+local function command_of(name, run, blocks, overdraft)
   return function(state, args, ctx, database)
     local reply
     if not database then registry.check(name, args) end
+    if overdraft then ctx.overdraw(overdraft) end
     if blocks and database then
       reply = blocking.attempt(run, state, args, ctx, database)
     else
@@ -48,7 +49,7 @@ end
 for name, row in pairs(registry.commands) do
   fsm.redis[name] = { row[1], arity = row.arity, blocks = row.blocks, dispatches = row.dispatches }
   if row[1] == "command" then
-    fsm.commands[name] = command_of(name, row.run, row.blocks)
+    fsm.commands[name] = command_of(name, row.run, row.blocks, row.overdraft)
   else
     fsm.queries[name] = query_of(name, row.run)
   end

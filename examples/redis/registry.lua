@@ -6,12 +6,25 @@ local parse = require "parse"
 
 local registry = { commands = {} }
 
+-- A full state refuses only the commands that have the flag `denyoom` in Redis. The others may add to the state here,
+-- so they get an overdraft (ctx.overdraw). Finding keys gets the larger one, so that expiries cannot use it up.
+local OVERDRAFTS = {}
+for percent, names in pairs {
+  [100] = "HSCAN SCAN SSCAN WATCH ZSCAN",
+  [75] = [[BLMPOP BLPOP BRPOP BZMPOP BZPOPMAX BZPOPMIN DEL EXPIRE EXPIREAT FLUSHALL FLUSHDB GETDEL GETEX HDEL LMPOP LPOP
+    LREM LTRIM MOVE PERSIST PEXPIRE PEXPIREAT PUBLISH RENAME RENAMENX RPOP SCRIPT SMOVE SPOP SREM SWAPDB UNLINK XACK
+    XAUTOCLAIM XCLAIM XDEL XREADGROUP XTRIM ZMPOP ZPOPMAX ZPOPMIN ZREM ZREMRANGEBYLEX ZREMRANGEBYRANK
+    ZREMRANGEBYSCORE]],
+} do
+  for name in names:gmatch "%S+" do OVERDRAFTS[name] = percent end
+end
+
 local function adder(kind)
   return function(name, arity, run, flags)
     assert(not registry.commands[name], name .. " is defined twice")
     flags = flags or {}
     local row = { kind, arity = arity, run = run, blocks = flags.blocks, noscript = flags.noscript,
-      dispatches = flags.dispatches }
+      dispatches = flags.dispatches, overdraft = OVERDRAFTS[name] }
     registry.commands[name] = row -- check: ignore (rows are added only while the app loads)
   end
 end

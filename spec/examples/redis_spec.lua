@@ -145,6 +145,42 @@ describe("in one machine, examples/redis", function()
     assert.same({ "l", "reset" }, call "KEYS *")
   end)
 
+  it("finds, watches, expires and consumes keys when it is full, and takes no more data", function()
+    machine = fsm.new { state_bytes_max = 200000 }
+    assert.equal("ok", machine:load(fsm.bundle "examples/redis", {}, { time = now }))
+    local function code_of(name, args) return (select(2, apply(name, args))) end
+    for i = 1, 200 do call("HSET hash %s%d v", ("f"):rep(70), i) end
+    call "XADD stream 1 f v"
+    call "XGROUP CREATE stream group 0"
+    local keys = 0
+    for _, size in ipairs { 1000, 1 } do
+      while code_of("SET", { "k" .. keys + 1, ("v"):rep(size) }) == "ok" do keys = keys + 1 end
+    end
+
+    local found, cursor = 0, "0"
+    repeat
+      local page = call("SCAN %s MATCH k*", cursor)
+      cursor, found = page[1], found + #page[2]
+    until cursor == "0"
+    assert.equal(keys, found)
+    for _, line in ipairs { "HSCAN hash 0", "WATCH k1 k2", "RENAME stream a-stream-with-a-much-longer-name",
+      "XREADGROUP GROUP group ann STREAMS a-stream-with-a-much-longer-name >", "GETEX k1 EX 9" } do call(line) end
+    assert.equal("ok", code_of("EXEC", { requests = { { "GET", "k2" }, { "EXPIRE", "k2", "9" } } }))
+    assert.equal("state_full", code_of("EXEC", { requests = { { "SET", "new", "v" }, { "EXPIRE", "k3", "9" } } }))
+    assert.equal("state_full", code_of("SET", { "new", "v" }))
+    for i = 1, keys do call("PEXPIRE k%d 100", i) end
+
+    local name = "hash" -- the overdraft has an end, and scans go on beyond it
+    while code_of("RENAME", { name, name .. ("n"):rep(500) }) == "ok" do
+      name = name .. ("n"):rep(500)
+      assert.is_true(#name < 200000)
+    end
+    call "SCAN 0 MATCH k*"
+    now = now + 100
+    call("DEL %s", name)
+    call "SET new v"
+  end)
+
   it("fails a transaction whose key has expired, and leaves no mark behind", function()
     local function exec(tokens) return (apply("EXEC", { tokens = tokens, requests = { { "PING" } } })) end
     call "SET k 1 PX 100"

@@ -40,6 +40,16 @@ describe("subscribers of the Redis port", function()
     assert.same({ ok = "RESET" }, one:call "RESET")
     assert.equal(2, asker:call("PUBLISH", "news", "hello"))
     assert.same({ "message", "news", "hello" }, (two:receive()))
+    local function script(text)
+      return asker:call("EVAL", text:gsub("CALL", "redis.call('PUBLISH', 'news', 'm')"), 0)
+    end
+    assert.equal(2, script "return CALL")
+    assert.same({ "sent", 2 }, script "local n = CALL return { 'sent', n }")
+    assert.equal(1, script "CALL if ARGV[1] == nil then return 1 end")
+    for _, text in ipairs { "return CALL + 1", "return CALL > 0", "if CALL == 0 then return 1 end", "return 0 ~= CALL",
+      "local n = CALL if n == 0 then return 1 end" } do
+      assert.matches("a script can return the result of PUBLISH, but cannot compute", script(text).err, 1, true)
+    end
     two:close()
     counts(asker, "news", 0)
     assert.same({ {}, 0 }, { asker:call("PUBSUB", "CHANNELS"), asker:call("PUBSUB", "NUMPAT") })

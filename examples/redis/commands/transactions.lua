@@ -22,6 +22,17 @@ local function run(state, request, ctx, database)
   return reply or false
 end
 
+-- A transaction has the smallest overdraft of its commands.
+local function overdraft_of(requests)
+  local percent = 100
+  for _, request in ipairs(requests) do
+    local row = registry.commands[request[1]]
+    if row and row[1] == "command" then percent = math.min(percent, row.overdraft or 0) end
+    if percent == 0 then break end
+  end
+  return percent
+end
+
 registry.command("EXEC", 1, function(state, transaction, ctx, database)
   for _, token in ipairs(transaction.tokens or {}) do
     if not is_unchanged(state, token) then return keyspace.NONE end
@@ -30,6 +41,7 @@ registry.command("EXEC", 1, function(state, transaction, ctx, database)
   for _, request in ipairs(denied and transaction.requests or {}) do -- a deploy may have raised a role since MULTI
     if denied[request[1]] then error(registry.denial(request[1])) end
   end
+  ctx.overdraw(overdraft_of(transaction.requests or {}))
   local replies, databases = {}, transaction.databases or {}
   for i, request in ipairs(transaction.requests or {}) do
     if databases[i] and not keyspace.DATABASES[databases[i]] then parse.fail "DB index is out of range" end

@@ -95,6 +95,11 @@ function ctx.cancel(id) end
 ---@param message string
 function ctx.publish(channel, message) end
 
+---Lets this command take the state above `state_bytes_max`. Use it for commands that users need in order to make room,
+---and that add a little to the state first, such as one that sets an expiry.
+---@param percent integer  how far above the limit the state may then be, from 0 to 100
+function ctx.overdraw(percent) end
+
 ---Like math.random, seeded by the entry.
 ---@overload fun(): number
 ---@param m integer

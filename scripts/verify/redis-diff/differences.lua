@@ -34,8 +34,9 @@ local different = {
   { "MULTI", "a wrong subcommand of any command fails in EXEC, and does not abort it", "MULTI; CLIENT NO; DISCARD" },
   { "SUBSCRIBE PSUBSCRIBE UNSUBSCRIBE PUNSUBSCRIBE", "is refused in MULTI", "MULTI; NAME c; DISCARD" },
   { "PUBSUB", "no SHARDCHANNELS and SHARDNUMSUB; is refused in a script", "PUBSUB SHARDCHANNELS" },
-  { "PUBLISH", "in a script, it sends the message but always returns 0: subscriptions are not replicated state",
-    "EVAL return\tredis.call('PUBLISH','c','m') 0", "SUBSCRIBE c" },
+  { "PUBLISH",
+    "a script can return its result, but cannot compute with it or compare it: subscriptions are not replicated",
+    "EVAL return\tredis.call('PUBLISH','c','m')+1 0", "SUBSCRIBE c" },
   { "XREAD", "a waiting client reads a moment after the XADD. So it may also get later entries, and misses one that is "
     .. "deleted at once", "XADD k 1 f v; XADD k 2 f v", "XREAD BLOCK 0 STREAMS k 0" },
   { "LPOS", "refuses the RANK -2^63, which overflows in Redis", "LPOS k v RANK -9223372036854775808" },

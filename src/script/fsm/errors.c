@@ -137,8 +137,18 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
 
 bool fsm_is_full(const struct fsm *fsm, uint64_t before)
 {
-    uint64_t bytes = state_bytes(fsm->state);
-    return fsm->settings.state_bytes_max > 0 && bytes > fsm->settings.state_bytes_max && bytes > before;
+    uint64_t bytes = state_bytes(fsm->state), max = fsm->settings.state_bytes_max;
+    return max > 0 && bytes > max && bytes > before && bytes - max > max / 100 * fsm->overdraft_percent;
+}
+
+int fsm_overdraw(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    lua_Integer percent = luaL_checkinteger(L, 1);
+    luaL_argcheck(L, percent >= 0 && percent <= 100, 1, "a percentage from 0 to 100 expected");
+    if (fsm->mode != FSM_COMMAND || fsm->budget.sliced) return sandbox_raise(L, "only a command can overdraw");
+    fsm->overdraft_percent = (uint64_t)percent;
+    return 0;
 }
 
 const char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX])

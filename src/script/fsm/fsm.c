@@ -45,6 +45,10 @@ static int context_index(lua_State *L)
         lua_pushcfunction(L, fsm_publish);
         return 1;
     }
+    if (strcmp(name, "overdraw") == 0) {
+        lua_pushcfunction(L, fsm_overdraw);
+        return 1;
+    }
     if (strcmp(name, "random") != 0) return timers_context_field(L, name);
     lua_pushvalue(L, lua_upvalueindex(1));
     return 1;
@@ -394,6 +398,7 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
         state_rollback(fsm->state);
     else
         state_commit(fsm->state);
+    fsm->overdraft_percent = 0;
     if (fsm->published.size > 0) fsm_end_published(fsm, code == ERROR_OK);
     state_pack(fsm->state, RECORDS_UNPACKED);
     return code;

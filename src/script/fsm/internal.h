@@ -52,6 +52,7 @@ struct fsm {
     uint64_t timer, due_ms;       /* The id and the due time of the timer whose command runs; id 0: none. */
     struct buffer fired;          /* The stored bytes of that timer. */
     uint64_t reads;               /* The values that were read from the state since the last batch began. */
+    uint64_t overdraft_percent;   /* What the running command has given to ctx.overdraw, or 0. */
     bool saw_time;                /* ctx.time was read since the last query began */
     struct buffer path, carried;  /* Temporary buffers of expiry.c. */
     struct state_table *detached; /* The expiries of tables that are outside the tree, or null. */
@@ -134,6 +135,7 @@ const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 void fsm_write_failure(struct fsm *fsm, struct buffer *reply);
 /* Has the open transaction grown the state, which had `before` bytes, to more than state_bytes_max? */
 bool fsm_is_full(const struct fsm *fsm, uint64_t before);
+int fsm_overdraw(lua_State *L); /* ctx.overdraw */
 /* Writes the error for a full state, and returns `text`. Call it while the transaction is open. */
 const char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 /* Returns the most bytes that a transaction may add, as state_grown counts them. */
