@@ -29,6 +29,10 @@ describe("moonclave health", function()
     assert.matches('"survives":1', c:http(leader, "GET", "/v1/health").body)
 
     c:kill(one)
+    for _, name in ipairs { leader, two } do -- the first answer after the kill
+      assert.matches('"state":"degraded"', c:http(name, "GET", "/v1/health").body, 1, true)
+    end
+    assert.matches("^degraded: 2 of 3 voters", expect.exit(1, health(c, two)))
     cluster.eventually("degraded", function()
       local code, text = health(c, one, two) -- the first does not answer, the second does
       return code == 1 and text:match("^degraded: 2 of 3 voters, no further failure can be survived: " .. one ..
@@ -42,6 +46,10 @@ describe("moonclave health", function()
     for _, server in ipairs(value.servers) do assert.equal(server.id ~= one, server.good) end
 
     c:kill(two)
+    for _, words in ipairs { { "remove", one, "--yes" }, { "priority", leader, "1" } } do
+      text = select(2, moonclave("member", words[1], words[2], words[3], "--addr", c:address(leader)))
+      assert.matches("nothing was changed: n%d, n%d of the 3 voters do not answer.*help repair recover`", text)
+    end
     cluster.eventually("unavailable", function()
       local status, output = health(c, leader)
       return status == 3 and output:match "^unavailable: no leader for %d+%.%d s", output

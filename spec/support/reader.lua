@@ -105,16 +105,6 @@ function reader.command(topic, start, adapt, code)
   return ended, text
 end
 
--- A follower has the routes of a deploy only after it has applied the entry, which a person would not notice.
-function reader:await_deploy(index)
-  for port = 9091, 9093 do
-    cluster.eventually("each node has applied the deploy", function()
-      local _, status = cluster.execute("sh", self:shell(("curl 127.0.0.1:%d/v1/status"):format(port)))
-      return tonumber(status:match '"applied":(%d+)' or 0) >= index, status
-    end)
-  end
-end
-
 -- A command that only reads is repeated until it prints what is shown: people type more slowly than a spec.
 function reader:type(command, shown, varies)
   local job, name = command:match "^(.*) & (%w+)=%$!$"
@@ -140,9 +130,7 @@ function reader:type(command, shown, varies)
   if only_reads or command:find "^curl" and not command:find " %-[dX] " then
     return cluster.eventually(shown, prints_it)
   end
-  local _, text = assert(prints_it())
-  local deployed = self.nodes and text:match "deployed at index (%d+)"
-  if deployed then self:await_deploy(tonumber(deployed)) end
+  assert(prints_it())
 end
 
 -- Writes the block to the file that the text before it names. Returns whether it names one.

@@ -261,6 +261,8 @@ uint64_t host_cluster(const struct host *host);
 const char *host_member_address(const struct host *host, const char *id);
 /* Returns the address of a process that was refused in the last minute for using this id, or null. It is borrowed. */
 const char *host_duplicate_address(const struct host *host, const char *id);
+/* Has the connection to this member broken since its last hello? */
+bool host_member_lost(const struct host *host, const char *id);
 /* Returns what another member runs on, from its last hello, or null if that is not known. It is borrowed. */
 const struct platform *host_platform(struct host *host, const char *id);
 /* Returns the entry before which this node has halted because it crashed the node (replica/skip.c), or 0. */

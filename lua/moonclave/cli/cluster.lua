@@ -22,10 +22,19 @@ local LEADER_S = 1.0     -- how long to wait for the leader, which may be down
 local ANSWER_S = 0.5     -- how long to wait for a first answer from a server that is being added
 local POLL_S = 0.1       -- the pause between two checks whether a server votes, or has applied an entry
 local APPLY_S = 5.0      -- how long to wait until all servers have applied a revocation
+local MAJORITY_S = 3.0   -- how long a node may name a leader that has lost its majority
+local WITHOUT_MAJORITY = { choose = true, config = true, skip = true, snapshot = true } -- actions that may need none
 
 function cluster.fail(code, text, ...) error(errors.new(code, text:format(...)), 0) end
 
 local fail = cluster.fail
+
+local function sleep(seconds)
+  local deadline, nothing = channel.clock() + seconds, channel.set()
+  while channel.clock() < deadline do nothing:wait(deadline - channel.clock()) end
+  nothing:close()
+end
+cluster.sleep = sleep
 
 -- ---- asking ----
 
@@ -69,7 +78,37 @@ function cluster:ask_leader(method, always)
   return self:call(method)
 end
 
+-- Returns the ids of the voters that do not answer, if they are so many that the others are not a majority.
+local function missing_majority(self, report)
+  local ids, addresses, silent = {}, {}, {}
+  for _, server in ipairs(report.servers) do
+    if server.votes and server.id ~= report.id then ids[#ids + 1], addresses[#ids + 1] = server.id, server.address end
+  end
+  for i, answer in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
+    if not answer.result then silent[#silent + 1] = ids[i] end
+  end
+  return #silent > 0 and 2 * #silent >= report.voters and silent
+end
+
+-- Raises if no leader can be elected, instead of letting a change wait for one until its timeout. A leader that stays
+-- has a majority, even if this program cannot reach it.
+local function check_majority(self)
+  local deadline = channel.clock() + math.min(self:left(), MAJORITY_S)
+  repeat
+    local report = self.client:call("health", nil, self:where(LEADER_S))
+    local silent = report and report.state ~= "healthy" and missing_majority(self, report)
+    if not silent then return end
+    if report.leader == "" then
+      fail("unavailable", "there is no leader, and nothing was changed: %s of the %d voters %s not answer, and a " ..
+        "change needs a majority. Start what is down. If it is lost for good, see `moonclave help repair recover`",
+        table.concat(silent, ", "), report.voters, #silent == 1 and "does" or "do")
+    end
+    sleep(POLL_S)
+  until channel.clock() > deadline
+end
+
 function cluster:admin(action, arguments)
+  if not WITHOUT_MAJORITY[action] then check_majority(self) end
   local result, err = self.client:admin(action, arguments, self:where(self:left()))
   if err then self.explain_call(err, "admin/" .. action) end
   return result
@@ -82,13 +121,6 @@ function cluster:members()
 end
 
 -- ---- operations ----
-
-local function sleep(seconds)
-  local deadline, nothing = channel.clock() + seconds, channel.set()
-  while channel.clock() < deadline do nothing:wait(deadline - channel.clock()) end
-  nothing:close()
-end
-cluster.sleep = sleep
 
 -- Asks for confirmation, and returns whether to force the change. The cluster refuses a change that loses the quorum
 -- unless it is forced. A user who reads that warning and agrees forces the change; `yes` does not.
@@ -124,6 +156,7 @@ end
 -- Adds the server { id, address, learner, labels, force }. Returns when it votes, or at once if it is to stay a
 -- learner.
 function cluster:add(server)
+  check_majority(self)
   explain_how_to_start(self, server)
   local result = self:admin("add", server)
   if not server.learner then wait_for_vote(self, server.id) end
@@ -137,17 +170,20 @@ function cluster:promote(id, options)
 end
 
 function cluster:remove(id, options)
+  check_majority(self)
   return self:admin("remove", { id = id,
     force = confirm_change(self, options, voters.consequence("removing", id, self:members())) })
 end
 
 function cluster:demote(id, options)
+  check_majority(self)
   return self:admin("demote", { id = id,
     force = confirm_change(self, options, voters.consequence("demoting", id, self:members())) })
 end
 
 -- Makes exactly these servers the voters.
 function cluster:set_voters(ids, options)
+  check_majority(self)
   return self:admin("set", { voters = ids,
     force = confirm_change(self, options, voters.consequence_of_all(ids, self:members())) })
 end
@@ -167,6 +203,7 @@ end
 
 -- Revokes the tokens of that name. Returns when every member refuses them, and raises if one has not confirmed it.
 function cluster:revoke(name)
+  check_majority(self)
   local members = self:members()
   local result = self:admin("revoke", { name = name })
   local own = (credentials.token or ""):match "^mct1%.%a+%.([^.]+)" == name
@@ -179,6 +216,30 @@ function cluster:revoke(name)
   for i, member in ipairs(members) do members[i] = member.id end
   fail("timeout", "tokens of %s are revoked, but %s did not confirm it. A node accepts them until it has caught up: "
     .. "see `moonclave health`, and repeat this command", name, table.concat(members, ", "))
+end
+
+-- Waits until every member that answers has applied the entry at `index`. A member that has applied nothing for
+-- APPLY_S is given up, unless it is upgrading the app. Returns the ids of the members that have not confirmed it.
+function cluster:await_applied(index)
+  local waited, unconfirmed, applied = self.client:call("members", nil, self:where(LEADER_S)) or {}, {}, {}
+  local deadline, patience = channel.clock() + self:left(), channel.clock() + APPLY_S
+  while waited[1] do
+    local addresses, rest = {}, {}
+    for i, member in ipairs(waited) do addresses[i] = member.address end
+    for i, answer in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
+      local member, status = waited[i], answer.result
+      if status and (status.deploying_at ~= 0 or status.applied_index ~= applied[member.id]) then
+        applied[member.id], patience = status.applied_index, channel.clock() + APPLY_S
+      end
+      local may_come = (status or answer.err.code == "timeout") and channel.clock() < math.min(deadline, patience)
+      if not (status and status.id == member.id and status.applied_index >= index) then
+        if may_come then rest[#rest + 1] = member else unconfirmed[#unconfirmed + 1] = member.id end
+      end
+    end
+    waited = rest
+    if waited[1] then sleep(POLL_S / 10) end
+  end
+  return unconfirmed
 end
 
 function cluster:transfer(id) return self:admin("transfer", id and { id = id } or nil) end

@@ -2,6 +2,7 @@
 -- there, each thing once, on every node, including nodes that were away or down, or that join later.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local shim = require "support.shim"
 
 local V1 = {
   ["fsm.lua"] = [[
@@ -298,5 +299,25 @@ return api]]):format(number) }
     for i = 1, 8 do assert.same({ 200, "begun in 1" }, { answers[i].status, answers[i].body }) end
     assert.equal("begun in 2", c:http("n1", "POST", "/many", "").body)
     cluster.remove(apps)
+  end)
+end)
+
+describe("the command `deploy`", function()
+  cluster.it("ends when a slow follower has the new routes, and names a node that is down", function()
+    local library, why = shim.library()
+    if not library then return pending(why) end
+    local c <close> = cluster.new { wrap = shim.wrap }
+    c.app = app(c.folder, "v1", V1)
+    c:start()
+    local leader = c:leader()
+    local slow = c:others(leader)[1]
+    local function deploy(path)
+      return expect.exit(0, cluster.moonclave("deploy", path, "--yes", "--no-dry-run", "--addr", c:address(leader)))
+    end
+    shim.set(c, slow, { sync_ms = 500 })
+    assert.not_matches("not confirmed", deploy(app(c.folder, "v2", V2)))
+    assert.equal("new", c:http(slow, "GET", "/new").body)
+    c:kill(slow)
+    assert.matches("not confirmed by " .. slow, deploy(app(c.folder, "v3", { ["fsm.lua"] = V2["fsm.lua"] })))
   end)
 end)

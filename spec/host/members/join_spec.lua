@@ -549,7 +549,23 @@ describe("a node that joins", function()
   end)
 end)
 
-describe("a node that was let in, removed before it heard of either, and let in again", function()
+describe("a node that was let in, and removed before it heard of either", function()
+  it("is told so when it asks again, also by another leader, and stops", function()
+    local w <close> = joiner()
+    w.n4.frozen = true
+    local who = { id = "n4", address = "127.0.0.1:5004", incarnation = w.n4.disk.incarnation }
+    assert.equal("ok", (done(w, w.n1, w.n1:admin("join", who))))
+    assert.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n4" }))))
+    assert.equal("ok", (done(w, w.n1, w.n1:admin("transfer", { id = "n2" }))))
+    w.n4.frozen = nil
+    w:connect_all()
+    w:advance(10000)
+    assert.equal(3, #w.n2.host:members())
+    assert.same({ 1, 1 }, { w.n4.stopped, w.n4:logged "was removed from the cluster" })
+  end)
+end)
+
+describe("a node that was let in, removed before it heard of either, and added by an operator", function()
   it("does not take the removal in the log that it reads for its own", function()
     local w <close> = joiner()
     local function order(action, arguments)
@@ -561,7 +577,7 @@ describe("a node that was let in, removed before it heard of either, and let in 
     w.n4.frozen = true -- it hears nothing of all that
     order("join", who)
     order("remove", { id = "n4" })
-    local index = order("join", who)
+    local index = order("add", who)
     w.n4.frozen = nil
     says_hello(w, "n2")
     local to, request_id = asks(w)

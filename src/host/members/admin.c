@@ -139,6 +139,18 @@ static enum error_code edit_add(struct task *task)
     return add_server(task, incarnation, false);
 }
 
+/* A node that was added and removed before it stored anything cannot know that, and asks again. Only the applied
+ * configurations tell. */
+static enum error_code check_never_removed(struct task *task, uint64_t incarnation)
+{
+    const struct host *host = task->host;
+    if (host->status.configuration_pending) return ERROR_OK; /* no change is possible now */
+    if (host->apply->applied < host->status.configuration_index) return ERROR_UNAVAILABLE;
+    if (!system_has_learner(host->system, task->id, incarnation)) return ERROR_OK;
+    return error_set(&task->error, ERROR_REMOVED,
+                     "%s was removed from the cluster: to come back it joins with an empty data folder", task->id);
+}
+
 /* A node asks to be added. */
 static enum error_code edit_join(struct task *task)
 {
@@ -146,7 +158,10 @@ static enum error_code edit_join(struct task *task)
     if (!read_address(task)) return task->error.code;
     if (incarnation == 0) return error_set(&task->error, ERROR_BAD_REQUEST, "it has no incarnation");
     const struct raft_server *known = find_server(task, task->id);
-    if (known == NULL) return add_server(task, incarnation, true);
+    if (known == NULL) {
+        enum error_code code = check_never_removed(task, incarnation);
+        return code == ERROR_OK ? add_server(task, incarnation, true) : code;
+    }
     if (known->incarnation != incarnation)
         return error_set(&task->error, ERROR_WIPED,
                          "the cluster knows another %s: remove it first, then let this one join", task->id);

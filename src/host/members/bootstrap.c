@@ -11,7 +11,7 @@
  *
  * An uninitialized node with --join asks a member, which names the leader. Once the leader has added it, the node
  * stores the first configuration of the cluster, which does not contain it, and receives the log from there on. If it
- * crashes before that and asks again, the leader answers that it is a member already.
+ * crashes before that and asks again, the leader answers that it is a member already, or that it was removed meanwhile.
  */
 #include "host/members/members.h"
 
@@ -341,6 +341,10 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
         host_log(host, LOG_LEVEL_INFO, "%s has added this node", from->id);
         if (mp_get_u64(reply->body, "index", &added_at)) members_note_self_at(host, added_at);
         store(host);
+        return true;
+    }
+    if (reply->code == ERROR_REMOVED) {
+        host_removed(host, from->id);
         return true;
     }
     struct error error;

@@ -344,6 +344,12 @@ void members_store_info(struct host *host, const struct hello *hello)
     }
 }
 
+bool host_member_lost(const struct host *host, const char *id)
+{
+    const struct member *member = member_find(host, id);
+    return member != NULL && member->lost_until_us != 0;
+}
+
 const struct platform *host_platform(struct host *host, const char *id)
 {
     const struct member *member = member_find(host, id);

@@ -184,6 +184,13 @@ static enum error_code apply_nothing(struct host *host, const struct raft_entry 
 /* The core has used the configuration since it was appended. */
 static enum error_code apply_configuration(struct host *host, const struct raft_entry *entry)
 {
+    struct raft_configuration configuration = {0};
+    enum error_code code = raft_configuration_decode(entry->payload.bytes, &configuration, NULL);
+    for (size_t i = 0; code == ERROR_OK && i < configuration.server_count; i++) {
+        const struct raft_server *server = &configuration.servers[i];
+        if (server->role == RAFT_LEARNER) system_note_learner(host->system, server->id.text, server->incarnation);
+    }
+    raft_configuration_deinit(&configuration);
     return apply_done(host, "index", entry->index);
 }
 

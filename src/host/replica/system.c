@@ -358,6 +358,21 @@ bool system_has_skipped(const struct system *system, raft_index index)
     return skipped != NULL && state_get(skipped, state_key_integer((int64_t)index)).type == STATE_BOOLEAN;
 }
 
+/* Only the newest incarnation of each id is kept, so the table grows with the number of ids. */
+void system_note_learner(struct system *system, const char *id, uint64_t incarnation)
+{
+    state_begin(system->tree);
+    put(system, need_table(system, "learners"), id, state_integer((int64_t)incarnation));
+    state_commit(system->tree);
+}
+
+bool system_has_learner(const struct system *system, const char *id, uint64_t incarnation)
+{
+    const struct state_table *learners = find_table(system, "learners");
+    uint64_t known;
+    return learners != NULL && get_u64_of(learners, id, &known) && known == incarnation;
+}
+
 uint64_t system_seal(struct system *system, uint64_t sessions)
 {
     struct state_table *root = state_root(system->tree);

@@ -40,7 +40,7 @@ enum error_code settings_payload_decode(struct slice bytes, struct settings_chan
 
 struct system {
     /* The tree has app {bundle, config, hash, index, error?, entry}, settings, changed? (the index of the last SETTINGS
-     * entry of each setting), format_level, revoked?, skipped? and restored?. system_seal adds the rest. */
+     * entry of each setting), format_level, learners?, revoked?, skipped? and restored?. system_seal adds the rest. */
     struct state *tree;
     bool initialised;                      /* an INIT has been applied */
     uint64_t clock_ms;                     /* replicated time: the latest stamp applied */
@@ -71,6 +71,9 @@ void system_note_app_error(struct system *system, const char *text); /* Records 
 /* These two record and look up entries that were skipped (skip.c). */
 void system_note_skipped(struct system *system, raft_index index);
 bool system_has_skipped(const struct system *system, raft_index index);
+/* These two record and look up the servers that are or were learners, so that a removed one cannot join again. */
+void system_note_learner(struct system *system, const char *id, uint64_t incarnation);
+bool system_has_learner(const struct system *system, const char *id, uint64_t incarnation);
 struct slice system_bundle(const struct system *system); /* borrowed; empty before INIT */
 struct slice system_config(const struct system *system);
 

@@ -222,6 +222,9 @@ static void add_peer(struct node *node, const struct raft_status *status, const 
         health_report_add(report, "silent", id, true, false, "has not answered in this term");
     } else if (silent_us >= SILENT_TIMEOUTS * timeout_us) {
         health_report_add(report, "silent", id, true, false, "silent for %.1f s", (double)silent_us / 1e6);
+    } else if (!peers_connected(node, &peer->id)) {
+        health_report_add(report, "silent", id, true, false, "silent for %.1f s: its connection has broken",
+                          (double)silent_us / 1e6);
     } else if (host_member_diverged(node->host, id)) {
         health_report_add(report, "diverged", id, true, false, "has a wrong state and waits for its repair");
     } else if (peer->snapshot_index != 0) {
@@ -234,6 +237,16 @@ static void add_peer(struct node *node, const struct raft_status *status, const 
         health_report_add(report, "lag", id, true, false, "is %" PRIu64 " entries behind", lag);
     } else if (peer->membership == RAFT_MEMBERSHIP_LEARNER) {
         health_report_add(report, "learner", id, false, true, "is a learner: it does not vote");
+    }
+}
+
+/* A node that does not lead knows only which of its own connections have broken. */
+static void add_broken_connections(struct node *node, struct health_report *report)
+{
+    for (size_t i = 0; i < report->server_count; i++) {
+        const struct raft_id id = raft_id_of(report->servers[i].id);
+        if (host_member_lost(node->host, id.text) && !peers_connected(node, &id))
+            health_report_add(report, "silent", id.text, true, false, "has lost its connection to %s", report->id);
     }
 }
 
@@ -305,6 +318,7 @@ bool health_write(void *context, struct buffer *out)
     add_limits(node, report);
     add_state_size(&load, report);
     for (size_t i = 0; report->leads && i < status.peer_count; i++) add_peer(node, &status, &status.peers[i], report);
+    if (!report->leads) add_broken_connections(node, report);
     if (report->leads) add_clocks(node, report);
     if (report->leads) add_platforms(node, report);
     health_report_evaluate(report);

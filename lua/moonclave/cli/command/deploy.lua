@@ -138,15 +138,17 @@ local function send(options, cluster, found)
 end
 
 -- Completes the report after the deploy. `answer.from` is nil if an earlier attempt had done it.
-local function describe_result(found, answer)
+local function describe_result(found, answer, unconfirmed)
   local report = found.report
-  report.deployed, report.index = true, answer.index
+  report.deployed, report.index, report.unconfirmed = true, answer.index, unconfirmed[1] and unconfirmed
+  local rest = unconfirmed[1] and ("\nnot confirmed by %s: a node serves the new version when it has caught up"):format(
+    table.concat(unconfirmed, ", "))
   if answer.from then report.version = { from = answer.from, to = answer.to } end
   local version = report.version
   return report, ("deployed at index %d: %s (app %s)"):format(answer.index,
     not version and "an earlier attempt had done it" or
     version.from == version.to and "version " .. version.to or ("version %d -> %d"):format(version.from, version.to),
-    report.hash)
+    report.hash) .. (rest or "")
 end
 
 return {
@@ -155,7 +157,7 @@ return {
   help = [[
 Replaces the app of a running cluster. All nodes switch to the new files at the same log index, and migrate(state,
 from_version) in fsm.lua converts the state there. If that fails, it fails on all nodes alike and nothing changes.
-Commands and queries wait meanwhile; none is lost.
+Commands and queries wait meanwhile; none is lost. The command ends when every node that answers has the new version.
 
 A dry run comes first. It fetches the state and tries the new version on it in this process, with the cluster's own
 budgets. It shows what would change: versions, files, commands and queries, items of the state, and how long the switch
@@ -207,6 +209,7 @@ timeout you can safely repeat the command: nothing is done twice.
     review(options, found)
     if options.dry_run then return found.report, "dry run: nothing was sent" end
     if not options.yes then cluster:confirm "it changes the app of the whole cluster" end
-    return describe_result(found, send(options, cluster, found))
+    local answer = send(options, cluster, found)
+    return describe_result(found, answer, cluster:await_applied(answer.index))
   end,
 }

@@ -55,7 +55,7 @@ local function ask_members(cluster, report)
         if problem.id == server.id or problem.id == "" then add(report, problem) end
       end
     elseif not is_listed(report, nil, server.id) then
-      add_silent(report, "no_answer", server.id, not report.leads, "cannot be reached from here", answer.err)
+      add_silent(report, "no_answer", server.id, true, "cannot be reached from here", answer.err)
     end
   end
 end
