@@ -188,7 +188,7 @@ redis.call("zadd", "z", 0.1, "m", 1 / 0, "n"), redis.call("zscore", "z", "m"),
   redis.call("zrange", "z", 0, -1, "withscores")
 redis.call("hset", "h", "f", "v"), redis.call("hgetall", "h"), redis.call("hmget", "h", "x", "f"),
   redis.call("lpop", "no", 2)
-redis.call("xadd", "x", "1-1", "f", "v"), redis.call("xread", "streams", "x", 0), redis.call("publish", "c", "m")
+redis.call("xadd", "x", "1-1", "f", "v"), redis.call("xread", "streams", "x", 0)
 redis.setresp(3), redis.call("get", "none"), redis.call("hgetall", "h"), redis.call("zscore", "z", "m")
 redis.setresp(3), redis.call("sadd", "s", "a"), redis.call("smembers", "s"), redis.call("zpopmin", "z", 1)
 redis.setresp(3), redis.call("hmget", "h", "x", "f"), redis.call("xread", "streams", "x", 0)
@@ -326,6 +326,7 @@ EVAL_RO|return 1|0
 EVALSHA|e0e1f9fabfc9d4800c877a703b823ac0578ff8db|0
 EVAL_RO|return redis.call("set", "a", 1)|0
 EVAL_RO|return redis.call("publish", "a", 1)|0
+EVAL|return { "sent", redis.call("publish", "a", 1) }|0
 EVAL_RO|return { redis.call("get", "a"), redis.call("scan", 0) }|0
 SCRIPT|LOAD|return +
 SCRIPT|LOAD
