@@ -36,7 +36,7 @@ local MAY_INCLUDE = {
 }
 
 -- The subfolders of host, from the lowest: each includes its own headers and those of the lower ones.
-local HOST_RANKS = { core = 1, replica = 2, members = 3, requests = 4 }
+local HOST_RANKS = { sessions = 1, core = 2, replica = 3, members = 4, requests = 5 }
 
 -- Which files may include a library's header, by the beginnings of their paths.
 local LIBRARIES = {

@@ -127,8 +127,7 @@ describe("settings", function()
   it("both limits of each are accepted and one past them is refused, with the limits in the text", function()
     local dependent = { heartbeat_ms = true, election_timeout_ms = true, append_bytes_max = true,
       entry_bytes_max = true, frame_bytes_max = true, peer_queue_bytes_max = true, uncommitted_bytes_max = true,
-      waiting_bytes_max = true, command_memory_max = true, block_bytes_max = true, session_timeout_ms = true,
-      idempotency_timeout_ms = true }
+      waiting_bytes_max = true, command_memory_max = true, block_bytes_max = true, session_timeout_ms = true }
     for _, row in ipairs(rows) do
       for _, value in ipairs { row.min, row.max } do
         local made, code, text = base.settings { [row.name] = value }
@@ -221,8 +220,6 @@ describe("settings", function()
     { { command_memory_max = 1048576 }, "command_memory_max is 1048576", { command_memory_max = 16777216 } },
     { { session_timeout_ms = 4999 }, "session_timeout_ms is 4999: it must be at least 5000",
       { session_timeout_ms = 5000 } },
-    { { idempotency_timeout_ms = 9999 }, "idempotency_timeout_ms is 9999: it must be at least 10000",
-      { idempotency_timeout_ms = 10000 } },
   }
   for _, row in ipairs(unsafe) do
     it("unsafe together: " .. row[2], function()
@@ -280,11 +277,5 @@ describe("settings", function()
     assert.equal("ok", change({}, { session_timeout_ms = 1000 }, true))
     assert.matches("command_memory_max is 1048576", change({}, { command_memory_max = 1048576 }, true), 1, true)
     assert.matches("block_bytes_max", change({}, { block_bytes_max = 268435457 }, true), 1, true)
-    -- what may only grow
-    for _, replicated in ipairs { false, true } do
-      assert.equal("ok", change({}, { idempotency_timeout_ms = 86400001 }, replicated))
-      assert.matches("idempotency_timeout_ms is 86400000 and can only grow",
-        change({}, { idempotency_timeout_ms = 86399999 }, replicated), 1, true)
-    end
   end)
 end)

@@ -117,7 +117,7 @@ describe("moonclave config", function()
     for words, part in pairs { ["comand_steps_max=5"] = "did you mean command_steps_max?",
       ["heartbeat_ms=50"] = "start with --heartbeat-ms=50",
       ["waiting_requests_max=5k"] = 'waiting_requests_max is "5k"',
-      ["command_memory_max=1MiB"] = "it must be at least 16777216", ["idempotency_timeout_ms=1h"] = "can only grow",
+      ["command_memory_max=1MiB"] = "it must be at least 16777216",
       ["request_timeout_ms=9min,session_timeout_ms=1min"] = "one after the other" } do
       local list = { "set" }
       for word in words:gmatch "[^,]+" do list[#list + 1] = word end

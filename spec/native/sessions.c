@@ -9,11 +9,15 @@
  *   s:session{index=, session=, body=}   -> code, reply
  *        both also take owner=, request_hash= and inputs_hash=
  *   s:encode() -> bytes    s:hash() -> integer    s:figures() -> {open=, bytes=, keys=, key_bytes=}
+ *   s:configure{setting = n}             changes settings
+ *   s:keys() -> {promised_bytes=, reach_ms=, index_bytes=, overdue=}
+ *   s:tend() -> whether there was work on the index of keys; does one slice of it
+ *   s:fill{from=, count=, reply=} -> how many ran, and how many were answered again: commands under numbered keys
  *   sessions.body(action[, acknowledged]) -> the body of a SESSION request
  *   sessions.key(text[, nth]) -> session, sequence; or nil, code, text
  */
 #include "base/types/request.h"
-#include "host/replica/sessions.h"
+#include "host/sessions/sessions.h"
 #include "bindings/common/fields.h"
 #include "native/sessions_bytes.h"
 
@@ -32,6 +36,15 @@ static struct fixture *check_fixture(lua_State *L)
     return luaL_checkudata(L, 1, SESSIONS_TYPE);
 }
 
+static void change_settings(lua_State *L, int table, struct settings *settings)
+{
+    for (lua_pushnil(L); lua_next(L, table); lua_pop(L, 1)) {
+        struct error error;
+        if (settings_set(settings, luaL_checkstring(L, -2), (uint64_t)luaL_checkinteger(L, -1), &error))
+            luaL_error(L, "%s", error.text);
+    }
+}
+
 static struct fixture *fixture_new(lua_State *L, int settings)
 {
     struct fixture *self = lua_newuserdatauv(L, sizeof *self, 0);
@@ -39,13 +52,7 @@ static struct fixture *fixture_new(lua_State *L, int settings)
     sessions_init(&self->sessions);
     settings_init(&self->settings);
     luaL_setmetatable(L, SESSIONS_TYPE);
-    if (!lua_istable(L, settings)) return self;
-    for (lua_pushnil(L); lua_next(L, settings); lua_pop(L, 1)) {
-        struct error error;
-        if (settings_set(&self->settings, luaL_checkstring(L, -2), (uint64_t)luaL_checkinteger(L, -1), &error)) {
-            luaL_error(L, "%s", error.text);
-        }
-    }
+    if (lua_istable(L, settings)) change_settings(L, settings, &self->settings);
     return self;
 }
 
@@ -146,9 +153,54 @@ static int figures(lua_State *L)
     lua_createtable(L, 0, 4);
     set_u64(L, "open", sessions->count);
     set_u64(L, "bytes", sessions->bytes);
-    set_u64(L, "keys", sessions->key_count);
-    set_u64(L, "key_bytes", sessions->key_bytes);
+    set_u64(L, "keys", keys_count(&sessions->keys));
+    set_u64(L, "key_bytes", keys_bytes(&sessions->keys));
     return 1;
+}
+
+static int configure(lua_State *L)
+{
+    change_settings(L, 2, &check_fixture(L)->settings);
+    return 0;
+}
+
+static int keys(lua_State *L)
+{
+    const struct fixture *self = check_fixture(L);
+    lua_createtable(L, 0, 4);
+    set_u64(L, "promised_bytes", keys_promised_bytes(&self->sessions.keys));
+    set_u64(L, "reach_ms", keys_reach_ms(&self->sessions.keys));
+    set_u64(L, "index_bytes", self->sessions.keys.index.capacity * 8);
+    lua_pushboolean(L, keys_overdue(&self->sessions.keys, &self->settings));
+    lua_setfield(L, -2, "overdue");
+    return 1;
+}
+
+static int tend(lua_State *L)
+{
+    lua_pushboolean(L, keys_tend(&check_fixture(L)->sessions.keys));
+    return 1;
+}
+
+static int fill(lua_State *L)
+{
+    struct fixture *self = check_fixture(L);
+    struct raft_entry entry = {.type = RAFT_COMMAND, .flags = RAFT_ENTRY_KEYED, .sequence = field_u64(L, 2, "from")};
+    struct slice answer = field_slice(L, 2, "reply");
+    struct buffer reply = {0};
+    lua_Integer ran = 0, again = 0;
+    for (uint64_t left = field_u64(L, 2, "count"); left > 0; left--, entry.sequence++) {
+        enum error_code code;
+        buffer_clear(&reply);
+        bool run = sessions_admit(&self->sessions, &self->settings, &entry, &code, &reply);
+        if (run) sessions_keep(&self->sessions, &self->settings, &entry, ERROR_OK, answer);
+        ran += run;
+        again += !run && code == ERROR_OK && slice_equal(buffer_slice(&reply), answer);
+    }
+    buffer_deinit(&reply);
+    lua_pushinteger(L, ran);
+    lua_pushinteger(L, again);
+    return 2;
 }
 
 static int body(lua_State *L)
@@ -176,8 +228,9 @@ __attribute__((visibility("default"))) int luaopen_native_sessions(lua_State *L)
 int luaopen_native_sessions(lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"advance", advance}, {"command", command}, {"session", session}, {"encode", encode},
-        {"hash", hash},       {"figures", figures}, {"__gc", close},      {NULL, NULL},
+        {"advance", advance}, {"command", command}, {"session", session},     {"encode", encode},
+        {"hash", hash},       {"figures", figures}, {"configure", configure}, {"keys", keys},
+        {"tend", tend},       {"fill", fill},       {"__gc", close},          {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
         {"new", new}, {"decode", decode}, {"body", body}, {"key", key}, {NULL, NULL},

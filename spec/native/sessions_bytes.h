@@ -5,17 +5,20 @@
 #define MOONCLAVE_NATIVE_SESSIONS_BYTES_H
 
 #include "base/msgpack/mp.h"
-#include "host/replica/sessions.h"
+#include "host/sessions/sessions.h"
 #include "native/state_decode.h"
 
 static inline void sessions_encode(const struct sessions *sessions, struct buffer *out)
 {
+    struct buffer head = {0};
+    keys_write_head(&sessions->keys, &head);
     struct mp_map map = mp_map_begin(out);
-    mp_write_integer(mp_put(&map, "age_ms"), (int64_t)sessions->age_ms);
     mp_write_integer(mp_put(&map, "clock_ms"), (int64_t)sessions->clock_ms);
-    state_encode(sessions->keys, mp_put(&map, "keys"));
+    mp_write_string(mp_put(&map, "key_head"), buffer_slice(&head));
+    state_encode(sessions->keys.blocks, mp_put(&map, "keys"));
     state_encode(sessions->open, mp_put(&map, "open"));
     mp_write_integer(mp_put(&map, "version"), FORMAT_LEVEL);
+    buffer_deinit(&head);
 }
 
 /* Decodes into newly initialised sessions, which are empty again after a failure. Fails with VERSION, or with CORRUPT

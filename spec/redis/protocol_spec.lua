@@ -346,6 +346,13 @@ describe("the Redis port", function()
     assert.are_not.equal(session, client:call "SESSION")
   end)
 
+  cluster.it("is not locked out by sessions that other clients have leaked", function()
+    local c <close> = start(1, { "--sessions-max=3" })
+    local client <close> = connect(c)
+    for _ = 1, 3 do assert.equal(200, c:http("n1", "POST", "/v1/sessions", "").status) end
+    cluster.eventually("a leaked session is evicted", function() return client:call "INCR" == 1 end)
+  end)
+
   cluster.it("has a session that no client can use, renew or close", function()
     local c <close> = new(1)
     local token = start_with_secret(c)

@@ -141,7 +141,7 @@ static int finish(lua_State *L)
     set_u64(L, "format_level", FORMAT_LEVEL);
     set_u64(L, "index", head->meta.index);
     set_u64(L, "items", count_values(state_root(reader->trees.state)));
-    set_u64(L, "keys", system->sessions.key_count);
+    set_u64(L, "keys", keys_count(&system->sessions.keys));
     set_u64(L, "sessions", system->sessions.count);
     set_u64(L, "term", head->meta.term);
     set_u64(L, "time_ms", head->time_ms);

@@ -373,6 +373,7 @@ struct host_load {
     uint64_t live_views;
     uint64_t apply_pending; /* entries */
     uint64_t sessions, session_bytes, keys, key_bytes;
+    uint64_t key_reach_ms;              /* the age of the oldest idempotency key */
     uint64_t snapshot_bytes, log_bytes; /* of the newest snapshot; applied since then */
     bool snapshot_taking, restoring;
     uint64_t disk_waits_us;     /* how long the disk has completed nothing although it had work */

@@ -191,6 +191,7 @@ struct sim_options {
     X(in_session_full) X(keyed_run) X(keyed_again) X(keyed_conflict) X(keyed_full) /* what becomes of a command */ \
     X(sessions_foreign) /* named by another owner */ X(keys_alike) /* of different owners */ \
     X(session_requests_ok) X(sessions_opened) X(sessions_expired) X(sessions_closed) X(keys) X(keys_forgotten) \
+    X(sessions_evicted) X(keys_evicted) /* to make room */ \
     X(settings_changed) X(settings_refused) /* by the entry itself */ X(settings_of_nodes) \
     X(policy_asked) X(policy_done) X(policy_refused) X(policy_failed) /* views, what was done or refused */ \
     X(policy_promotions) X(policy_losses) /* voters more and less */ X(policy_transfers) \

@@ -39,7 +39,7 @@ M.CONNECT = { addresses = { is_addresses, 'a list of texts, as in { "127.0.0.1:5
 
 ---@class moonclave.client.propose_options
 ---@field timeout? number      seconds, for the whole call
----@field key? string          idempotency key: all commands with this key are done once (for idempotency_timeout_ms)
+---@field key? string          idempotency key: all commands with this key are done once; the call ends within 150 s
 ---@field session? boolean     false: no session; the command is retried only if it was certainly not done
 M.PROPOSE = { timeout = SECONDS, key = KEY, session = FLAG }
 

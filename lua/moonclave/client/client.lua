@@ -148,6 +148,9 @@ end
 
 -- ---- commands and queries ----
 
+-- A retry after its key is forgotten would be done again. By default the cluster keeps a key for at least twice this.
+local KEYED_S = 150
+
 local function send_command(self, name, arguments, deadline, once)
   return retry.ask(self, { name = name, method = "command/" .. name, arguments = arguments, options = once or {},
     safe = once ~= nil }, deadline)
@@ -180,7 +183,9 @@ function client:propose(name, arguments, options)
   options = check.options("propose", options, check.PROPOSE)
   local packed = check.pack("propose", arguments)
   local deadline = deadline_of(self, options)
-  if options.key then return send_command(self, name, packed, deadline, { key = options.key }) end
+  if options.key then
+    return send_command(self, name, packed, math.min(deadline, channel.clock() + KEYED_S), { key = options.key })
+  end
   local use = options.session
   if use == nil then use = self.use_session end
   if use then return in_session(self, name, packed, deadline) end

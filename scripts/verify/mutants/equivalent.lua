@@ -4,7 +4,6 @@
 local MEMORY = "only when memory grows, or how much; what is in it is the same"
 local EQUAL = "for equal ones both ways give the same"
 local CHECKED = "role and capacity were checked in this turn: only a leader in a transfer refuses now"
-local AGAIN = "what was not read as it stands is not written so either: the bytes differ, and are refused"
 local MOMENT = "the order of those of one time among each other changes nothing"
 local LOG_ONLY = "only what is said in the log depends on it"
 local AFRESH = "what a server thinks of its peers begins afresh when it campaigns or leads"
@@ -152,36 +151,15 @@ return {
     "who may not be asked again was parked earlier in this turn",
   ["host/requests/reads.c reads_ask remove: !host_runs(host)"] =
     "queries gather with one who runs; one that stops has told them",
-  ["host/replica/sessions.c sessions_advance bound: clock_ms > sessions->clock_ms"] = EQUAL,
-  ["host/replica/sessions.c admit_in_session never: sessions->bytes < settings->session_bytes_max"] =
-    "a shortcut: what would be let go of makes it no less true",
-  ["host/replica/sessions.c admit_in_session bound: highest > window"] = "nothing is kept up to 0",
-  ["host/replica/sessions.c keep_in_session bound: session->highest > settings->session_window"] =
+  ["host/sessions/sessions.c sessions_advance bound: clock_ms > sessions->clock_ms"] = EQUAL,
+  ["host/sessions/sessions.c admit_in_session bound: highest > window"] = "nothing is kept up to 0",
+  ["host/sessions/sessions.c keep_in_session bound: session->highest > settings->session_window"] =
     "nothing is kept up to 0",
-  ["host/replica/sessions.c renew_session bound: acknowledged > session->floor"] = EQUAL,
-  ["host/replica/sessions.c touch never: session->active_ms == sessions->clock_ms"] = MOMENT,
-  ["host/replica/sessions.c raise_floor bound: floor <= session->floor"] = "nothing is kept up to the floor",
-  ["host/replica/sessions.c take_root remove: state_is_object(root)"] =
-    "its version was found in it: it is a map",
-  ["host/replica/sessions.c take_root remove: state_count(root) == 5"] = AGAIN,
-  ["host/replica/sessions.c take_root remove: map"] = AGAIN,
-  ["host/replica/sessions.c take_root remove: take_integer(sessions, \"age_ms\", &sessions->age_ms)"] = AGAIN,
-  ["host/replica/sessions.c take_root remove: take_integer(sessions, \"clock_ms\", &sessions->clock_ms)"] = AGAIN,
-  ["host/replica/sessions.c take_root remove: take_integer(sessions, \"version\", &version)"] =
-    "its version was read before",
-  ["host/replica/sessions.c take_root remove: numbers"] = AGAIN,
-  ["host/replica/sessions.c take_integer never: found.type != STATE_INTEGER"] = AGAIN,
-  ["host/replica/sessions.c read_session remove: reply.type != STATE_STRING"] =
+  ["host/sessions/sessions.c renew_session bound: acknowledged > session->floor"] = EQUAL,
+  ["host/sessions/sessions.c touch never: session->active_ms == sessions->clock_ms"] = MOMENT,
+  ["host/sessions/sessions.c raise_floor bound: floor <= session->floor"] = "nothing is kept up to the floor",
+  ["host/sessions/saved.c read_session remove: reply.type != STATE_STRING"] =
     "what is no string has no bytes here",
-  ["host/replica/sessions.c take_keys remove: key.is_string"] = "what is no string has no bytes here",
-  ["host/replica/sessions.c take_keys remove: value.type == STATE_STRING"] =
-    "what is no string has no bytes here",
-  ["host/replica/sessions.c take_keys remove: valid"] = "the loop is left as soon as it is not",
-  ["host/replica/sessions.c by_time bound: first->time_ms < second->time_ms"] = "they differ here",
-  ["host/replica/sessions.c by_time negate: first->id < second->id"] = MOMENT,
-  ["host/replica/sessions.c by_time bound: first->id < second->id"] = MOMENT,
-  ["host/replica/sessions.c by_time negate: first->id > second->id"] = MOMENT,
-  ["host/replica/sessions.c by_time bound: first->id > second->id"] = MOMENT,
   ["host/requests/submit.c route remove: waiter->kind == REQUEST_ADMIN"] =
     "who has forwarded it looks at the code, and knows the leader's address",
   ["host/requests/submit.c route remove: host_runs(host)"] =
@@ -236,7 +214,6 @@ return {
   ["host/replica/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_turn calls it only on a leader",
   ["host/requests/host.c apply_turn bound: host->apply->reported >= host->apply->committed"] = SPEED,
   ["host/replica/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
-  ["host/replica/sessions.c sessions_attach_key bound: sessions->key_at > sessions->key_capacity / 2"] = MEMORY,
   ["host/replica/snapshot.c keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
   ["host/core/monitor.c compare_disks remove: took_us >= min_us"] = SPEED,
   ["host/core/monitor.c compare_disks remove: host->role == RAFT_LEADER"] = "only a leader's status has peers",
@@ -247,7 +224,6 @@ return {
     "first_configuration.size == 0 || raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] =
     "a configuration that was not read has no servers",
   ["host/replica/propose.c propose_for never: host->dead"] = "a proposal cannot end the node",
-  ["host/replica/sessions.c sessions_attach_key never: sessions->key_at > sessions->key_capacity / 2"] = MEMORY,
   ["host/replica/snapshot.c snapshot_abandon never: snapshots->stage == SNAPSHOT_NONE"] = SPEED,
   ["host/replica/apply.c apply_new never: entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL"] =
     "every type that is decoded has a row",

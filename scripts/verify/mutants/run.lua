@@ -19,7 +19,7 @@ local LONG = 40000000    -- any other spec that meets more conditions is left to
 local SLOWER = 5         -- times as many conditions met as without a mutant: an endless loop
 local WANTED = 0.95
 local NAMED_SEEDS, HARM_SEEDS, STORE_SEEDS = 2000, 800, 100
-local STORIES = "spec/raft/bugs_spec.lua spec/host/replica/sessions_spec.lua spec/host/requests/retry_spec.lua " ..
+local STORIES = "spec/raft/bugs_spec.lua spec/host/sessions/sessions_spec.lua spec/host/requests/retry_spec.lua " ..
   "spec/store/snapshot_spec.lua spec/store/journal_spec.lua"
 local SPECS = { "spec/raft", "spec/host", "spec/formats" }
 

@@ -183,7 +183,7 @@ describe("an Idempotency-Key", function()
       local answer = c:http("n1", "POST", "/counted", "")
       assert.are.same({ 200, tostring(i) }, { answer.status, answer.body })
     end
-    local sessions = assert(c:status "n1"):match '"sessions":(%b{})'
+    local sessions = assert(c:status "n1"):match '"sessions":({"bytes".-})'
     assert.are.equal("1", sessions:match '"open":(%d+)')
     cluster.remove(folder)
   end)
@@ -213,7 +213,7 @@ describe("sessions over HTTP", function()
     for _, name in ipairs(c.names) do
       cluster.eventually("the figures of " .. name, function()
         local status = assert(c:status(name))
-        return status:find('"sessions":{"bytes":256,"key_bytes":0,"keys":0,"open":1}', 1, true), status
+        return status:find('"sessions":{"bytes":256,"key_bytes":0,"key_reach_ms":0,"keys":0,"open":1}', 1, true), status
       end)
     end
     for path, body in pairs { ["/v1/sessions/0"] = "", ["/v1/sessions/x"] = "", ["/v1/sessions/-1"] = "",

@@ -131,6 +131,23 @@ describe("the limit", function()
     succeeds(self:query("spin", "steps=110000"))
   end)
 
+  scenario("idempotency_keys", { flags = { "--idempotency-bytes-max=10000" } }, function(self)
+    local function send(key, size)
+      return self:command("text", '{"size":' .. size .. "}", { ["idempotency-key"] = key })
+    end
+    succeeds(send("a", 9000))
+    self:warns()
+    succeeds(send("b", 1000))
+    self:refuses(429, send("c", 1))
+    succeeds(send("a", 9000))
+    for _, command in ipairs { "health", "status" } do
+      local _, text = cluster.moonclave(command, "--addr", self.c:address(self.node))
+      assert.matches("\nidempotency keys: 2, reaching back %d+ s\n", text)
+    end
+    self:set "idempotency_bytes_max=1MiB"
+    succeeds(send("c", 1))
+  end)
+
   scenario("result_size", { flags = { "--block-bytes-max=100000" } }, function(self)
     succeeds(self:query("texts", "count=90&returns=1"))
     self:warns()
@@ -138,6 +155,33 @@ describe("the limit", function()
     self:refuses(500, self:command("text", '{"size":110000}'))
     self:set "block_bytes_max=1MiB"
     succeeds(self:query("texts", "count=110&returns=1"))
+  end)
+
+  scenario("session_replies", { flags = { "--session-bytes-max=100000" } }, function(self)
+    local session, sequence = self:http("POST", "/v1/sessions", "").body:match '"session":(%d+)', 0
+    local function send(size)
+      sequence = sequence + 1
+      return self:command("text", '{"size":' .. size .. "}",
+        { ["moonclave-session"] = session, ["moonclave-sequence"] = sequence })
+    end
+    succeeds(send(90000))
+    self:warns()
+    succeeds(send(10000))
+    self:refuses(429, send(1))
+    succeeds(self:http("POST", "/v1/sessions/" .. session, '{"acknowledged":2}'))
+    succeeds(send(1))
+  end)
+
+  scenario("sessions", { flags = { "--sessions-max=5" } }, function(self)
+    local function open() return self:http("POST", "/v1/sessions", "") end
+    for _ = 1, 4 do succeeds(open()) end
+    self:warns()
+    self:refuses(429, cluster.eventually("a session is refused", function()
+      local answer = open()
+      return answer.status ~= 200 and answer
+    end))
+    cluster.eventually("a leaked session is evicted", function() return open().status == 200 end)
+    self:set "sessions_max=100"
   end)
 
   scenario("state", { flags = { "--state-bytes-max=100000" } }, function(self)

@@ -248,7 +248,7 @@ describe("on a worst day", function()
 
   cluster.it("sessions and keys expire though the clock was once 20 years ahead", function()
     local c <close> = cluster.new { nodes = 1, wrap = shim.wrap, flags = { "--request-timeout-ms=1000",
-      "--session-timeout-ms=1000", "--idempotency-timeout-ms=2000" } }
+      "--session-timeout-ms=1000", "--idempotency-min-ms=2000", "--idempotency-max-ms=2000" } }
     shim.set(c, "n1", { clock_ms = 20 * 31557600000 })
     c:start()
     c:leader()

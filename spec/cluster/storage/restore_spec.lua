@@ -153,7 +153,7 @@ describe("a session id", function()
 end)
 
 describe("the settings of a backup", function()
-  local OWN = { "--command-steps-max=70000000", "--idempotency-timeout-ms=10min", "--state-bytes-max=64MiB" }
+  local OWN = { "--command-steps-max=70000000", "--idempotency-min-ms=10min", "--state-bytes-max=64MiB" }
 
   local function setting(c, name)
     return number(c:http("n1", "GET", "/v1/config").body:match('"' .. name .. '":(%b{})'), "value")
@@ -166,7 +166,7 @@ describe("the settings of a backup", function()
     assert.matches("setting:  command_steps_max becomes 70000000 as in the backup; it is 50000000", text)
     for _ = 1, 2 do
       assert.same({ 70000000, 600000, 64 << 20 },
-        { setting(new, "command_steps_max"), setting(new, "idempotency_timeout_ms"), setting(new, "state_bytes_max") })
+        { setting(new, "command_steps_max"), setting(new, "idempotency_min_ms"), setting(new, "state_bytes_max") })
       post(new, "/v1/snapshot")
       new:stop "n1"
       new:start()

@@ -1,4 +1,4 @@
--- state_bytes_max: how a new cluster chooses it, and how it changes.
+-- state_bytes_max and idempotency_bytes_max: how a new cluster chooses them, and how the first changes.
 local world = require "host.world"
 
 local MIB, GIB = 1 << 20, 1 << 30
@@ -26,7 +26,7 @@ describe("state_bytes_max of a new cluster", function()
   it("is two fifths of what the smallest node has beside kept replies", function()
     local w <close> = cluster { 8 * GIB, 2 * GIB, 4 * GIB }
     for _, node in ipairs(w.nodes) do
-      assert.same({ (2 * GIB - 320 * MIB) // 5 * 2 // MIB * MIB, "cluster" },
+      assert.same({ (2 * GIB - 384 * MIB) // 5 * 2 // MIB * MIB, "cluster" },
         { setting(node).value, setting(node).source })
       assert.equal(setting(node).value, node.machine.settings.state_bytes_max)
       assert.equal(setting(node).value, node.host:status().state_bytes_max)
@@ -51,6 +51,15 @@ describe("state_bytes_max of a new cluster", function()
   it("is what was asked for, where something was", function()
     local w <close> = cluster({ GIB, GIB, GIB }, { state_bytes_max = 5 * MIB })
     assert.equal(5 * MIB, setting(w.n2).value)
+  end)
+end)
+
+describe("idempotency_bytes_max of a new cluster", function()
+  it("is a sixteenth of the smallest node's memory, at most 192 MiB, or what was asked for", function()
+    for _, case in ipairs { { GIB, 64 * MIB }, { 24 * GIB, 192 * MIB }, { GIB, 300 * MIB, 300 * MIB } } do
+      local w <close> = cluster({ 64 * GIB, case[1], 64 * GIB }, { idempotency_bytes_max = case[3] })
+      assert.equal(case[2], w.n3.host:config().settings.idempotency_bytes_max.value)
+    end
   end)
 end)
 

@@ -85,7 +85,8 @@ end
 
 describe("the replicated time", function()
   it("goes on while the leader's wall clock is ahead and after it is right again, and sessions expire", function()
-    local w <close> = world.cluster { settings = { session_timeout_ms = 5000, idempotency_timeout_ms = 20000 } }
+    local w <close> = world.cluster { settings = { session_timeout_ms = 5000, idempotency_min_ms = 20000,
+      idempotency_max_ms = 20000 } }
     for _, jump_ms in ipairs { DAY_MS, 20 * YEAR_MS, -DAY_MS } do
       w.n1.clock_ms = jump_ms
       w:advance(1000)

@@ -482,13 +482,13 @@ describe("what is restored", function()
     local code, body = step(w, w.n1, "commit", id)
     assert.equal("bad_request", code)
     assert.matches("nothing has changed: command_memory_max is 1048576", body.message)
-    backup.settings = { session_window = 5, idempotency_timeout_ms = 600000 }
+    backup.settings = { session_window = 5, idempotency_min_ms = 600000 }
     id = begin(w, backup)
     send(w, backup, id)
     assert.equal(128, w.n2.settings.session_window)
     assert.equal("ok", (step(w, w.n1, "commit", id)))
     for _, node in ipairs(w.nodes) do
-      assert.same({ 5, 600000 }, { node.settings.session_window, node.settings.idempotency_timeout_ms })
+      assert.same({ 5, 600000 }, { node.settings.session_window, node.settings.idempotency_min_ms })
     end
     all_agree(w)
   end)

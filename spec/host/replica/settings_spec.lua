@@ -117,7 +117,6 @@ describe("the cluster's settings", function()
         "session_window is the cluster's and waiting_requests_max this node's: change them one after the other")
       refused(w, node, { command_memory_max = MIB }, "command_memory_max is 1048576: it must be at least 16777216")
       refused(w, node, { session_timeout_ms = 4999 }, "it must be at least 5000 (request_timeout_ms)")
-      refused(w, node, { idempotency_timeout_ms = 86399999 }, "can only grow while the cluster runs")
       refused(w, node, { [("x"):rep(200)] = 1 }, "there is no setting xxx")
     end
     local request_id = w.n1:submit(base.pack { "config", 5 }, { kind = "admin" })
@@ -279,7 +278,7 @@ describe("sessions", function()
     assert.equal(6, #w.n1.machine.commands)
   end)
 
-  it("above a smaller number stay open, and no other is opened", function()
+  it("above a smaller number stay open while they are busy, and no other is opened", function()
     local w <close> = cluster(nil, 1)
     local a, b = open(w), open(w)
     assert.equal("ok", (set(w, "n1", { sessions_max = 1 })))
@@ -288,6 +287,35 @@ describe("sessions", function()
     assert.equal("ok done 2 c1", done(w, b, 1))
     assert.equal("ok", (set(w, "n1", { sessions_max = 3 })))
     assert.is_not_nil(open(w))
+  end)
+
+  it("under keys above a smaller room are forgotten on an idle cluster; the others survive a restart", function()
+    local w <close> = cluster({ idempotency_min_ms = 1000 }, 1)
+    local runs = 0
+    w.n1.on_apply = function()
+      runs = runs + 1
+      return ("r"):rep(20000)
+    end
+    local function send(key)
+      w.n1:submit("put", { kind = "keyed", session = 1, sequence = key })
+      w:settle()
+    end
+    for key = 1, 100 do send(key) end
+    for _ = 1, 20 do
+      w:pass(100)
+      send(1)
+    end
+    assert.same({ 100, 100 }, { runs, w.n1.host:status().sessions.keys })
+    assert.equal("ok", (set(w, "n1", { idempotency_bytes_max = 1000000 })))
+    w:settle()
+    assert.equal(49, w.n1.host:status().sessions.keys)
+    w.n1:run_admin "snapshot"
+    w.n1:restart()
+    w:elect "n1"
+    for key = 52, 100 do send(key) end
+    assert.equal(100, runs)
+    send(51)
+    assert.equal(101, runs)
   end)
 
   it("that were idle for longer than a shorter time expire with the next entry", function()

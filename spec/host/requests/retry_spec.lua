@@ -216,8 +216,8 @@ describe("the chain", function()
       w:settle()
       return (select(2, w.n1.host:applied()))
     end
-    assert.are.equal(chain { idempotency_timeout_ms = 20000 }, chain { idempotency_timeout_ms = 20000 })
-    assert.are_not.equal(chain { idempotency_timeout_ms = 1000 }, chain { idempotency_timeout_ms = 20000 })
+    assert.are.equal(chain { idempotency_min_ms = 20000 }, chain { idempotency_min_ms = 20000 })
+    assert.are_not.equal(chain { idempotency_min_ms = 1000 }, chain { idempotency_min_ms = 20000 })
   end)
 end)
 
@@ -306,7 +306,7 @@ describe("a command that was forwarded to a leader that was lost", function()
   end)
 
   it("is not sent again under a key that may be forgotten by then", function()
-    local w <close> = cluster { idempotency_timeout_ms = 3000 }
+    local w <close> = cluster { idempotency_min_ms = 3000 }
     local sent = lose_forwards(w)
     local request_id = w.n2:submit("x", keyed("key", 20000))
     w:advance(21000)
@@ -315,7 +315,7 @@ describe("a command that was forwarded to a leader that was lost", function()
   end)
 
   it("is not sent again under such a key where the leader refuses the second attempt, later", function()
-    local w <close> = cluster { idempotency_timeout_ms = 3000 }
+    local w <close> = cluster { idempotency_min_ms = 3000 }
     local sent = lose_forwards(w)
     local request_id = w.n2:submit("x", keyed("key", 4000))
     w:advance(1600)

@@ -47,7 +47,7 @@ end)
 describe("a command under a key", function()
   -- Forwarded by n2 to a leader that is silent from then on.
   local function asked(idempotency_ms, options)
-    local w = cluster_with { idempotency_timeout_ms = idempotency_ms }
+    local w = cluster_with { idempotency_min_ms = idempotency_ms }
     local t = w.n2:submit("x", options or keyed "key")
     w.n2:turn()
     return w, t, w:take_forwards("n2")[1]
@@ -74,7 +74,7 @@ describe("a command under a key", function()
   end)
 
   it("has that limit; one in a session has none but its deadline", function()
-    local w <close> = cluster_with { idempotency_timeout_ms = 2000 }
+    local w <close> = cluster_with { idempotency_min_ms = 2000 }
     local s = open(w, "n2")
     w:settle()
     local before = w.n2:counters().forwards

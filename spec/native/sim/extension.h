@@ -106,6 +106,7 @@ struct once_session {
     uint64_t id, owner;
     bool open;
     uint64_t active_ms, floor, highest;
+    uint64_t use; /* `uses` at its last use */
     size_t bytes;
     struct once_kept *kept; /* by sequence */
     size_t kept_capacity;
@@ -121,9 +122,10 @@ struct once_key {
 struct sim_once {
     struct once_claim *claims; /* a version's `claim` is its slot + 1 */
     size_t claim_count, claim_capacity;
-    uint64_t clock_ms, age_ms;
-    uint64_t id_offset;            /* a session's id is its index plus this */
-    struct once_session *sessions; /* in the order of their ids */
+    uint64_t clock_ms, age_ms, uses;
+    uint64_t min_ms, setting_ms, held_until_ms; /* the keys' minimum in force, its setting, and when both agree again */
+    uint64_t id_offset;                         /* a session's id is its index plus this */
+    struct once_session *sessions;              /* in the order of their ids */
     size_t session_count, session_capacity, open_count, bytes;
     size_t first_open;     /* all before it are closed */
     struct once_key *keys; /* in the order in which clients made them */

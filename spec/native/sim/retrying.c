@@ -73,12 +73,16 @@ void retrying_plan(struct sim *sim)
     if (short_lived) settings->session_timeout_ms = lifetime_ms > 1000 ? lifetime_ms : 1000;
     settings->session_window = DRAW(sim, 1, 3, 8, settings->session_window);
     settings->sessions_max = DRAW(sim, 2, sessions_max, sessions_max);
-    settings->session_bytes_max = DRAW(sim, 65536, settings->session_bytes_max);
+    settings->session_bytes_max = DRAW(sim, 1024, 65536, settings->session_bytes_max, settings->session_bytes_max);
     uint64_t kept_ms = election_ms * DRAW(sim, 80, 160);
-    settings->idempotency_timeout_ms = DRAW(sim, settings->idempotency_timeout_ms, kept_ms > 1000 ? kept_ms : 1000);
-    uint64_t keys_max = settings->idempotency_keys_max;
-    settings->idempotency_keys_max = DRAW(sim, 10, 60, keys_max, keys_max);
-    settings->idempotency_bytes_max = DRAW(sim, 65536, settings->idempotency_bytes_max);
+    settings->idempotency_min_ms = DRAW(sim, settings->idempotency_min_ms, kept_ms > 1000 ? kept_ms : 1000);
+    uint64_t bytes_max = settings->idempotency_bytes_max;
+    settings->idempotency_bytes_max = DRAW(sim, 1024, 4096, bytes_max, bytes_max);
+    settings->idempotency_max_ms = DRAW(sim, 1000, settings->idempotency_max_ms);
+    if (settings->idempotency_bytes_max < bytes_max) { /* old keys soon make room for new ones */
+        settings->idempotency_min_ms = election_ms * 80 > 1000 ? election_ms * 80 : 1000;
+        settings->idempotency_max_ms = 86400000;
+    }
     if (chance(sim, STREAM_RETRYING, 40)) { /* some clients fill the cluster with sessions */
         plan->hoards = 600;
         settings->session_bytes_max = 65536;
@@ -265,7 +269,7 @@ static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, str
     bool mistake = sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, MISTAKES);
     bool overruns = sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, OVERRUNS);
     if (retrying->way == WAY_KEYS) {
-        uint64_t kept_us = sim->plan.settings.idempotency_timeout_ms * 1000;
+        uint64_t kept_us = sim->plan.settings.idempotency_min_ms * 1000;
         if (!mistake || !retrying->has_key) retrying->slot = once_new_key(sim, retrying->owner);
         retrying->has_key = true;
         if (chance(sim, STREAM_RETRYING, extension_of(sim)->plan.salts))

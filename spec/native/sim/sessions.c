@@ -1,5 +1,5 @@
 /*
- * Exactly once: a second, simpler implementation of the rules in host/replica/sessions.h, followed along the one
+ * Exactly once: a second, simpler implementation of the rules in host/sessions/sessions.h, followed along the one
  * history of applied entries. It says of every entry in a session or under a key whether it must run, and if not, why.
  * The replicated machine must have done exactly that, and clients must be told the same. The chain covers the hash of
  * the sessions, so that all nodes agree is checked elsewhere, and the rules are followed only once, on the first node
@@ -20,9 +20,12 @@
 #include <inttypes.h>
 #include <string.h>
 
-#define GAP_PARTS 16 /* of a key's lifetime: the most that a gap between entries counts */
+#define GAP_PARTS 16 /* of the keys' minimum: the most that a gap between entries counts */
+#define KEY_COST  47 /* bytes of a key without its reply */
 
 static void advance(struct sim *sim, uint64_t time_ms);
+static void age_keys(struct sim *sim, uint64_t passed_ms);
+static void forget_keys(struct sim *sim);
 static void judge_command(struct sim_node *node, raft_index index, const struct once_claim *claim, size_t reply_size);
 static enum once_decision by_session(struct sim *sim, const struct once_claim *claim);
 static enum once_decision by_key(struct sim *sim, const struct once_claim *claim);
@@ -104,9 +107,8 @@ static void advance(struct sim *sim, uint64_t time_ms)
     struct sim_once *once = &extension_of(sim)->once;
     const struct settings *settings = settings_in_force(sim);
     uint64_t passed = time_ms > once->clock_ms ? time_ms - once->clock_ms : 0;
-    uint64_t max = settings->idempotency_timeout_ms / GAP_PARTS;
     once->clock_ms += passed;
-    once->age_ms += passed < max ? passed : max;
+    age_keys(sim, passed);
     while (once->first_open < once->session_count && !once->sessions[once->first_open].open) once->first_open++;
     for (size_t i = once->first_open; i < once->session_count; i++) {
         struct once_session *session = &once->sessions[i];
@@ -114,14 +116,73 @@ static void advance(struct sim *sim, uint64_t time_ms)
         COVER(sim, sessions_expired);
         close_session(once, session);
     }
-    while (once->forgotten_keys < once->kept_key_count) {
-        struct once_key *key = &once->keys[once->kept_keys[once->forgotten_keys]];
-        if (once->age_ms - key->age_ms < settings->idempotency_timeout_ms) break;
-        COVER(sim, keys_forgotten);
+    forget_keys(sim);
+}
+
+/* After the setting was lowered, the minimum before it holds for a while longer. */
+static void age_keys(struct sim *sim, uint64_t passed_ms)
+{
+    struct sim_once *once = &extension_of(sim)->once;
+    uint64_t setting_ms = settings_in_force(sim)->idempotency_min_ms;
+    bool lowered = setting_ms < once->setting_ms;
+    uint64_t held_ms = lowered && once->min_ms > KEYS_GRACE_MS ? KEYS_GRACE_MS : once->min_ms;
+    if (held_ms < setting_ms) held_ms = setting_ms;
+    once->age_ms += passed_ms < held_ms / GAP_PARTS ? passed_ms : held_ms / GAP_PARTS;
+    if (lowered) once->held_until_ms = once->age_ms + held_ms;
+    once->min_ms = once->age_ms < once->held_until_ms ? held_ms : setting_ms;
+    once->setting_ms = setting_ms;
+}
+
+/* Returns the oldest key if it is no longer promised, and otherwise null. */
+static struct once_key *forgettable(const struct sim_once *once)
+{
+    if (once->forgotten_keys == once->kept_key_count) return NULL;
+    struct once_key *key = &once->keys[once->kept_keys[once->forgotten_keys]];
+    return once->age_ms - key->age_ms >= once->min_ms ? key : NULL;
+}
+
+static void forget_keys(struct sim *sim)
+{
+    struct sim_once *once = &extension_of(sim)->once;
+    const struct settings *settings = settings_in_force(sim);
+    struct once_key *key;
+    for (size_t bytes = 0; bytes < KEYS_SLICE_BYTES && (key = forgettable(once)) != NULL;) {
+        if (once->age_ms - key->age_ms >= settings->idempotency_max_ms)
+            COVER(sim, keys_forgotten);
+        else if (once->key_bytes >= settings->idempotency_bytes_max)
+            COVER(sim, keys_evicted);
+        else
+            break;
+        bytes += key->kept.cost - KEY_INDEX_COST;
         once->key_bytes -= key->kept.cost;
         key->kept = (struct once_kept){0};
         once->forgotten_keys++;
     }
+}
+
+/* Evicts the sessions that were used least recently, until fewer sessions and bytes than these are kept. Returns false
+ * if the next one is not idle. */
+static bool evict_sessions(struct sim *sim, uint64_t count_max, uint64_t bytes_max)
+{
+    struct sim_once *once = &extension_of(sim)->once;
+    while (once->open_count >= count_max || once->bytes >= bytes_max) {
+        struct once_session *oldest = NULL;
+        for (size_t i = once->first_open; i < once->session_count; i++) {
+            struct once_session *session = &once->sessions[i];
+            if (session->open && (!oldest || session->use < oldest->use)) oldest = session;
+        }
+        if (once->clock_ms - oldest->active_ms < SESSION_IDLE_MS) return false;
+        COVER(sim, sessions_evicted);
+        close_session(once, oldest);
+    }
+    return true;
+}
+
+/* Only the first use of a session in a millisecond counts. */
+static void use_session(struct sim_once *once, struct once_session *session)
+{
+    if (session->active_ms != once->clock_ms) session->use = ++once->uses;
+    session->active_ms = once->clock_ms;
 }
 
 /* A key has no session, and its age is not known, so a command under a key is never expired or too old. */
@@ -175,7 +236,7 @@ static enum once_decision by_session(struct sim *sim, const struct once_claim *c
     const struct settings *settings = settings_in_force(sim);
     struct once_session *session = find_open(sim, claim->session, claim->provenance.owner);
     if (!session) return ONCE_expired;
-    session->active_ms = once->clock_ms;
+    use_session(once, session);
     uint64_t sequence = claim->sequence;
     const struct once_kept *kept = sequence < session->kept_capacity ? &session->kept[sequence] : NULL;
     if (kept && kept->index > 0) return by_kept(sim, kept, claim);
@@ -183,7 +244,7 @@ static enum once_decision by_session(struct sim *sim, const struct once_claim *c
     uint64_t highest = sequence > session->highest ? sequence : session->highest;
     uint64_t window = settings->session_window;
     size_t freed = highest > window ? freed_by(session, highest - window) : 0;
-    return once->bytes - freed < settings->session_bytes_max ? ONCE_run : ONCE_overloaded;
+    return evict_sessions(sim, UINT64_MAX, settings->session_bytes_max + freed) ? ONCE_run : ONCE_overloaded;
 }
 
 static enum once_decision by_key(struct sim *sim, const struct once_claim *claim)
@@ -193,8 +254,7 @@ static enum once_decision by_key(struct sim *sim, const struct once_claim *claim
     const struct once_key *key = key_of(sim, claim);
     if (!key) return ONCE_run;
     if (key->kept.index > 0) return by_kept(sim, &key->kept, claim);
-    bool fits = once->kept_key_count - once->forgotten_keys < settings->idempotency_keys_max &&
-                once->key_bytes < settings->idempotency_bytes_max;
+    bool fits = once->key_bytes < settings->idempotency_bytes_max || forgettable(once) != NULL;
     return fits ? ONCE_run : ONCE_overloaded;
 }
 
@@ -215,13 +275,15 @@ static void keep(struct sim *sim, raft_index index, const struct once_claim *cla
     if (claim->flags & RAFT_ENTRY_KEYED) {
         struct once_key *key = key_of(sim, claim);
         if (!key || key->kept.index > 0) return;
-        kept.cost = KEY_COST + reply_size;
+        kept.cost =
+            KEY_COST + (claim->provenance.inputs_hash != 0 ? 8u : 0) + (reply_size >= 255 ? 4u : 0) + reply_size;
         key->kept = kept;
         key->age_ms = once->age_ms;
         once->key_bytes += kept.cost;
         once->kept_keys =
             memory_grow(once->kept_keys, once->kept_key_count, &once->kept_key_capacity, sizeof *once->kept_keys);
         once->kept_keys[once->kept_key_count++] = (unsigned)(key - once->keys);
+        forget_keys(sim);
         return;
     }
     struct once_session *session = find_open(sim, claim->session, claim->provenance.owner);
@@ -248,7 +310,7 @@ static void follow_session_request(struct sim *sim, raft_index index, const stru
     struct sim_once *once = &extension_of(sim)->once;
     const struct settings *settings = settings_in_force(sim);
     if (claim->action == SESSION_OPEN) {
-        bool fits = once->open_count < settings->sessions_max && once->bytes < settings->session_bytes_max;
+        bool fits = evict_sessions(sim, settings->sessions_max, settings->session_bytes_max);
         if (fits) COVER(sim, sessions_opened);
         if (fits) open_session(once, once->id_offset + index, claim->provenance.owner);
         return;
@@ -260,7 +322,7 @@ static void follow_session_request(struct sim *sim, raft_index index, const stru
         close_session(once, session);
         return;
     }
-    session->active_ms = once->clock_ms;
+    use_session(once, session);
     uint64_t acknowledged = claim->acknowledged;
     raise_floor(once, session, acknowledged < session->highest ? acknowledged : session->highest);
 }
@@ -322,15 +384,15 @@ void once_check_end(struct sim_node *node)
     sessions_encode(&again, &more);
     if (!sound || !slice_equal(buffer_slice(&bytes), buffer_slice(&more)) ||
         sessions_hash(held) != sessions_hash(&again) || held->count != again.count || held->bytes != again.bytes ||
-        held->key_bytes != again.key_bytes) {
+        keys_bytes(&held->keys) != keys_bytes(&again.keys)) {
         violate(node->sim, node, "sessions_sound", "its sessions, read back from their bytes, differ: %s", error.text);
     }
     const struct sim_once *once = &extension_of(node->sim)->once;
     if (node->sim->ledger.followed == host_applied(node->host).index &&
-        (held->count != once->open_count || held->bytes != once->bytes || held->key_bytes != once->key_bytes)) {
+        (held->count != once->open_count || held->bytes != once->bytes || keys_bytes(&held->keys) != once->key_bytes)) {
         breach(node->sim, node, "once_by_rule",
-               "holds %zu sessions of %zu bytes and keys of %zu; by the rules %zu, %zu and %zu", held->count,
-               held->bytes, held->key_bytes, once->open_count, once->bytes, once->key_bytes);
+               "holds %zu sessions of %zu bytes and keys of %" PRIu64 "; by the rules %zu, %zu and %zu", held->count,
+               held->bytes, keys_bytes(&held->keys), once->open_count, once->bytes, once->key_bytes);
     }
     sessions_deinit(&again);
     buffer_deinit(&bytes);
@@ -364,8 +426,12 @@ static struct once_session *find_open(struct sim *sim, uint64_t id, uint64_t own
 static void open_session(struct sim_once *once, uint64_t id, uint64_t owner)
 {
     once->sessions = memory_grow(once->sessions, once->session_count, &once->session_capacity, sizeof *once->sessions);
-    once->sessions[once->session_count++] = (struct once_session){
-        .id = id, .owner = owner, .open = true, .active_ms = once->clock_ms, .bytes = SESSION_COST};
+    once->sessions[once->session_count++] = (struct once_session){.id = id,
+                                                                  .owner = owner,
+                                                                  .open = true,
+                                                                  .active_ms = once->clock_ms,
+                                                                  .use = ++once->uses,
+                                                                  .bytes = SESSION_COST};
     once->bytes += SESSION_COST;
     once->open_count++;
 }

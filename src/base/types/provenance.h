@@ -1,7 +1,7 @@
 /*
  * Where a command in a session or under an idempotency key comes from: who sent it, and from which HTTP request a
  * handler made it. This travels with the request to the leader, and is stored in the log entry. Nothing that a client
- * sends can set the owner. host/replica/sessions.h has the rules that use it.
+ * sends can set the owner. host/sessions/sessions.h has the rules that use it.
  */
 #ifndef MOONCLAVE_BASE_TYPES_PROVENANCE_H
 #define MOONCLAVE_BASE_TYPES_PROVENANCE_H

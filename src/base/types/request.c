@@ -65,7 +65,7 @@ enum error_code request_key(struct request *request, struct slice key, uint64_t 
     uint64_t hash[2];
     put_u64(bytes, nth);
     memcpy(bytes + 8, key.data, key.size);
-    hash_wide(bytes, key.size + 8, hash);
+    hash_secure(bytes, key.size + 8, hash);
     request->kind = REQUEST_KEYED;
     request->session = hash[0];
     request->sequence = hash[1];

@@ -69,11 +69,11 @@
     X(block_bytes_max,         16777216, 65536, 1073741824, "bytes", REPLICATED, true, "maximum size of one Lua string, and of one result") \
     X(session_timeout_ms,      3600000, 1000, 2592000000, "ms", REPLICATED, true, "a session expires when it is unused for this long") \
     X(session_window,          128, 1, 4096, "replies", REPLICATED, true, "how many of the newest replies each session keeps; also the limit on its commands in flight") \
-    X(sessions_max,            10000, 1, 1000000, "sessions", REPLICATED, true, "maximum number of open sessions; further sessions are refused") \
-    X(session_bytes_max,       268435456, 65536, 17179869184, "bytes", REPLICATED, true, "maximum size of the replies kept in all sessions; above this their new commands are refused") \
-    X(idempotency_timeout_ms,  86400000, 1000, 2592000000, "ms", REPLICATED, true, "minimum time for which an idempotency key is kept") \
-    X(idempotency_keys_max,    250000, 1, 10000000, "keys", REPLICATED, true, "maximum number of idempotency keys; further keys are refused") \
-    X(idempotency_bytes_max,   67108864, 65536, 17179869184, "bytes", REPLICATED, true, "maximum size of all idempotency keys and their replies; further keys are refused") \
+    X(sessions_max,            10000, 1, 1000000, "sessions", REPLICATED, true, "maximum number of open sessions; a further one evicts the session that has been idle longest") \
+    X(session_bytes_max,       268435456, 1024, 17179869184, "bytes", REPLICATED, true, "maximum size of the replies kept in all sessions; above this, the sessions that have been idle longest are evicted") \
+    X(idempotency_min_ms,      300000, 1000, 2592000000, "ms", REPLICATED, true, "every idempotency key is kept for at least this long") \
+    X(idempotency_max_ms,      86400000, 1000, 2592000000, "ms", REPLICATED, true, "while there is room, an idempotency key is kept for this long") \
+    X(idempotency_bytes_max,   201326592, 1024, 17179869184, "bytes", REPLICATED, true, "memory for idempotency keys and their replies; the oldest keys make room for new ones. By default a new cluster takes at most a sixteenth of its smallest node's memory") \
     X(state_bytes_max,         0, 0, 1099511627776, "bytes", REPLICATED, true, "maximum memory for the app's state; commands that would exceed it are refused. 0: no limit. By default a new cluster chooses a limit that fits its smallest node")
 /* clang-format on */
 
@@ -128,9 +128,6 @@ enum error_code settings_check(const struct settings *settings, struct error *er
  * every node decides the same. Does not check whether a setting is live. */
 enum error_code settings_check_change(const struct settings *before, const struct settings *after, bool replicated,
                                       struct error *error);
-/* Like settings_check_change, but a setting that may only grow is allowed to shrink. */
-enum error_code settings_check_combinations(const struct settings *before, const struct settings *after,
-                                            bool replicated, struct error *error);
 /* Why the setting cannot change while running, for people; null: it can. */
 const char *settings_why_fixed(const struct setting_row *row);
 

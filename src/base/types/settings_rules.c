@@ -1,5 +1,5 @@
 /*
- * Unsafe combinations of settings, settings that may only grow, and settings that cannot change while running. Rules
+ * Unsafe combinations of settings, and settings that cannot change while running. Rules
  * between REPLICATED settings are frozen (settings.h).
  */
 #include "base/types/settings.h"
@@ -37,8 +37,6 @@ static const struct rule {
     {"command_memory_max", "block_bytes_max", 1, 0, "to hold one block of block_bytes_max"},
     {"session_timeout_ms", "request_timeout_ms", 1, 0,
      "(request_timeout_ms), or a session may expire while a request waits in it"},
-    {"idempotency_timeout_ms", "request_timeout_ms", 2, 0,
-     "(twice request_timeout_ms): only within half of it is a command under a key sent again"},
 };
 #define RULES (sizeof rules / sizeof *rules)
 
@@ -78,7 +76,7 @@ static enum error_code check_rule(const struct rule *rule, const struct settings
 
 enum error_code settings_check(const struct settings *settings, struct error *error)
 {
-    return settings_check_combinations(&(struct settings){0}, settings, false, error); /* no rule's value can be 0 */
+    return settings_check_change(&(struct settings){0}, settings, false, error); /* no rule's value can be 0 */
 }
 
 static bool is_replicated(const char *name)
@@ -88,17 +86,6 @@ static bool is_replicated(const char *name)
 
 enum error_code settings_check_change(const struct settings *before, const struct settings *after, bool replicated,
                                       struct error *error)
-{
-    if (after->idempotency_timeout_ms < before->idempotency_timeout_ms)
-        return error_set(error, ERROR_USAGE,
-                         "idempotency_timeout_ms is %" PRIu64 " and can only grow while the cluster runs: "
-                         "a client that was promised more may repeat a key, and its command would be done twice",
-                         before->idempotency_timeout_ms);
-    return settings_check_combinations(before, after, replicated, error);
-}
-
-enum error_code settings_check_combinations(const struct settings *before, const struct settings *after,
-                                            bool replicated, struct error *error)
 {
     for (size_t i = 0; i < RULES; i++) {
         const struct rule *rule = &rules[i];

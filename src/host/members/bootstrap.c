@@ -493,19 +493,23 @@ enum error_code bootstrap_hello(struct host *host, const struct hello *hello, st
 
 /* ---- the app ---- */
 
-/* Chooses the default of state_bytes_max for a new cluster. Every node has the whole state in memory, so the smallest
- * node decides. The state gets two fifths of the memory that is left after the replies kept for sessions and keys. A
- * backup that is being restored may take another two fifths, and the last fifth is for everything else. */
-static void choose_state_limit(const struct host *host, struct settings *settings)
+/* Chooses the defaults of idempotency_bytes_max and state_bytes_max for a new cluster. Every node has everything in
+ * memory, so the smallest node decides. The keys get at most a sixteenth of its memory. The state gets two fifths of
+ * what is left after the replies kept for sessions and keys. A backup that is being restored may take another two
+ * fifths, and the last fifth is for everything else. */
+static void choose_limits(const struct host *host, struct settings *settings)
 {
     uint64_t smallest = host->memory_bytes;
-    uint64_t kept = settings->session_bytes_max + settings->idempotency_bytes_max;
-    bool given = host->sources.of[SETTING_INDEX_state_bytes_max] != SETTING_DEFAULT;
     for (size_t i = 0; i < host->roster->member_count; i++) {
         uint64_t bytes = host->roster->members[i].info.memory_bytes;
         if (bytes != 0 && (smallest == 0 || bytes < smallest)) smallest = bytes;
     }
-    if (given || smallest == 0) return;
+    if (smallest == 0) return;
+    uint64_t share = smallest / 16 > MIB ? smallest / 16 / MIB * MIB : MIB;
+    bool keys_given = host->sources.of[SETTING_INDEX_idempotency_bytes_max] != SETTING_DEFAULT;
+    if (!keys_given && share < settings->idempotency_bytes_max) settings->idempotency_bytes_max = share;
+    if (host->sources.of[SETTING_INDEX_state_bytes_max] != SETTING_DEFAULT) return;
+    uint64_t kept = settings->session_bytes_max + settings->idempotency_bytes_max;
     uint64_t limit = (smallest / 2 > kept ? smallest - kept : smallest / 2) / 5 * 2;
     settings->state_bytes_max = limit > MIB ? limit / MIB * MIB : limit;
 }
@@ -524,7 +528,7 @@ void bootstrap_app(struct host *host)
         .config = buffer_slice(&host->config),
         .settings = host->settings,
     };
-    choose_state_limit(host, &init.settings);
+    choose_limits(host, &init.settings);
     init_payload_encode(&init, scratch_clear(host));
     if (propose_one(host, RAFT_INIT, buffer_slice(&host->scratch)) == ERROR_OK) host->bootstrap->init_term = host->term;
 }

@@ -16,6 +16,7 @@
 #include <string.h>
 
 #define READ_AHEAD_BYTES 1048576
+#define TEND_STEPS       16 /* blocks or shards of the keys' index in one turn: about a millisecond */
 
 /* ---- reading entries ahead ---- */
 
@@ -361,12 +362,20 @@ enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
 
 /* ---- a turn ---- */
 
+bool apply_tend(struct host *host)
+{
+    unsigned steps = 0;
+    while (steps < TEND_STEPS && keys_tend(&host->system->sessions.keys)) steps++;
+    return steps > 0;
+}
+
 bool apply_run(struct host *host, uint64_t until_us)
 {
     struct apply *apply = host->apply;
     bool over = false;
     bool timed = until_us > 0;
     bool resumed = apply->timers.firing;
+    if (!keys_indexed(&host->system->sessions.keys)) return false; /* apply_tend goes on with the index */
     if (timed && apply->applied < apply->committed) host_now(host);
     while (apply->applied < apply->committed && !over && !host->dead && !restoring(host) &&
            host->stop.stage < STOP_DRAINING && apply->applied < host->divergence->apply_limit) {
@@ -377,6 +386,7 @@ bool apply_run(struct host *host, uint64_t until_us)
         apply_entry(host, entry);
         over = timed ? host_now(host) >= until_us : half_applied(host); /* at least one slice per turn */
         if (resumed && !half_applied(host)) over = true; /* queries and snapshots have waited for this entry */
+        if (!keys_indexed(&host->system->sessions.keys)) over = true; /* the entry has restored a backup */
         if (timed) monitor_applied(host, index, host->now_us - began_us);
     }
     if (apply->applied > apply->reported && host_runs(host)) {

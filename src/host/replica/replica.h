@@ -52,6 +52,9 @@ struct apply {
 #define APPLY_TOKEN (UINT64_C(1) << 63) /* set in the tokens of the host's reads, and not in those of the core */
 
 bool apply_run(struct host *host, uint64_t until_us); /* Applies a slice. Returns true if entries are left. */
+/* Fills or shrinks a slice of the index of idempotency keys. Returns true if it did. Entries wait while it is filled.
+ */
+bool apply_tend(struct host *host);
 enum error_code apply_whole(struct host *host, const struct raft_entry *entry); /* Replays an entry without a core. */
 void apply_log_read(struct host *host, const struct raft_entry *entries, size_t count);
 void apply_release(struct apply *apply, raft_index up_to); /* Drops the entries read ahead, up to an index. */

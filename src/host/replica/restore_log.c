@@ -247,9 +247,8 @@ static enum error_code apply_commit(struct host *host, const struct raft_entry *
         error_set(&error, ERROR_CORRUPT, "it ends in the middle");
         return give_up(host, &error);
     }
-    /* idempotency_timeout_ms may shrink here, because the keys are replaced, too. */
     const struct settings settings = coming_settings(host);
-    if (system->initialised && settings_check_combinations(&host->settings, &settings, true, &error) != ERROR_OK)
+    if (system->initialised && settings_check_change(&host->settings, &settings, true, &error) != ERROR_OK)
         return give_up(host, &error);
     snapshot_abandon(host); /* its state is about to be replaced */
     const struct machine_entry stamps = commit_stamps(host, entry);

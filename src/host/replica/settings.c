@@ -6,10 +6,10 @@
  * another change may have come first. Only rules between replicated settings count then, so that all nodes decide
  * alike. Conflicts with settings of a node are checked before: by the node that was asked, and by the leader.
  *
- * A refused change has no effect. An accepted one applies from the next entry on and deletes nothing: sessions above
- * sessions_max stay open, replies above a limit of bytes stay kept, a session drops the replies above its window with
- * its next command, and sessions that are idle for longer than a new session_timeout_ms expire with the next entry.
- * idempotency_timeout_ms can only grow: see base/types/settings_rules.c.
+ * A refused change has no effect. An accepted one applies from the next entry on: idle sessions above a lowered limit
+ * are evicted when another session needs room, a session drops the replies above its window with its next command, and
+ * sessions that are idle for longer than a new session_timeout_ms expire with the next entry. host/sessions/keys.h says
+ * what lower settings do to idempotency keys.
  */
 #include "host/replica/replica.h"
 
@@ -101,7 +101,7 @@ void settings_change_replicated(struct host *host, const struct settings_change 
     struct error error;
     settings_change_apply(change, &after);
     log_changes(host, change, index);
-    if (settings_check_combinations(&host->settings, &after, false, &error) != ERROR_OK) warn_of_own(host, &error);
+    if (settings_check_change(&host->settings, &after, false, &error) != ERROR_OK) warn_of_own(host, &error);
     system_apply_settings(host->system, change, index);
     host->settings = after;
     notify(host, true);

@@ -1,7 +1,7 @@
 /*
  * The system tree: what is replicated beside the state of the app. It has the app's bundle and config, the replicated
- * settings, the time and the chain of results. The sessions (host/replica/sessions.h) are next to it. All of it depends
- * only on the entries applied.
+ * settings, the time and the chain of results. The sessions (host/sessions/sessions.h) are next to it. All of it
+ * depends only on the entries applied.
  *
  * Payload of INIT, canonical msgpack: {"bundle": bytes, "config": value, "format_level": n, "settings": {name: n}} with
  * all REPLICATED settings of base/types/settings.h.
@@ -15,7 +15,7 @@
 #include "base/error.h"
 #include "base/types/machine.h"
 #include "base/types/settings.h"
-#include "host/replica/sessions.h"
+#include "host/sessions/sessions.h"
 #include "raft/types.h"
 #include "state/state.h"
 

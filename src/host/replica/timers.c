@@ -98,12 +98,15 @@ raft_index propose_time(struct host *host, uint64_t min_ms)
     return batch->last;
 }
 
-/* A leader that cannot propose now tries again after a heartbeat. */
+/* Idempotency keys that are due to be forgotten need an entry, too. A leader that cannot propose now tries again after
+ * a heartbeat. */
 uint64_t timers_turn(struct host *host)
 {
-    if (host->role != RAFT_LEADER || host->apply->timers.due_ms == MACHINE_NEVER) return 0;
+    if (host->role != RAFT_LEADER) return 0;
+    uint64_t due_ms = keys_overdue(&host->system->sessions.keys, &host->settings) ? 0 : host->apply->timers.due_ms;
+    if (due_ms == MACHINE_NEVER) return 0;
     const struct clock *clock = host->clock;
-    uint64_t due_ms = host->apply->timers.due_ms, now_ms = clock_ms(host);
+    uint64_t now_ms = clock_ms(host);
     if (host->stop.stage != STOP_NONE || !state_trusted(host)) return 0;
     if (due_ms <= now_ms) return propose_time(host, due_ms) != 0 ? 0 : retry_at(host);
     if (due_ms - now_ms > SLEEP_MS) due_ms = now_ms - now_ms % SLEEP_MS + SLEEP_MS;

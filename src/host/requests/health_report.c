@@ -143,6 +143,8 @@ void health_report_write(const struct health_report *report, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "id", report->id);
+    mp_put_u64(&map, "key_reach_ms", report->key_reach_ms);
+    mp_put_u64(&map, "keys", report->keys);
     mp_put_text(&map, "leader", report->leader);
     mp_put_text(&map, "leader_address", report->leader_address);
     mp_put_u64(&map, "leaderless_ms", report->leaderless_ms);
@@ -172,6 +174,8 @@ bool health_report_read(struct slice value, struct health_report *report)
     mp_get_text(value, "leader_address", report->leader_address, sizeof report->leader_address);
     mp_get_text(value, "lua", report->lua, sizeof report->lua);
     mp_get_text(value, "version", report->version, sizeof report->version);
+    mp_get_u64(value, "key_reach_ms", &report->key_reach_ms);
+    mp_get_u64(value, "keys", &report->keys);
     mp_get_u64(value, "leaderless_ms", &report->leaderless_ms);
     mp_get_u64(value, "wall_ms", &report->wall_ms);
     uint32_t count = mp_get_array(value, "servers", &reader);

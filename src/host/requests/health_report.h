@@ -37,7 +37,8 @@ struct health_report {
     char leader_address[ADDRESS_MAX + 1];
     char lua[16], version[32];
     uint64_t wall_ms, leaderless_ms;
-    bool leads; /* the reporting node leads; only the leader knows the state of the others */
+    uint64_t keys, key_reach_ms; /* how many idempotency keys are kept, and the age of the oldest */
+    bool leads;                  /* the reporting node leads; only the leader knows the state of the others */
     struct health_server servers[HEALTH_SERVERS_MAX];
     size_t server_count;
     struct health_problem problems[HEALTH_PROBLEMS_MAX];

@@ -449,6 +449,7 @@ bool host_turn(struct host *host)
     more |= live_turn(host, until_us);
     more |= snapshot_turn(host);
     more |= restore_sweep(host);
+    more |= apply_tend(host);
 
     members_turn(host);
     admin_transfers(host);

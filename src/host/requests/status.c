@@ -121,8 +121,9 @@ static void write_sessions(const struct sessions *sessions, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
     mp_put_u64(&map, "bytes", sessions->bytes);
-    mp_put_u64(&map, "key_bytes", sessions->key_bytes);
-    mp_put_u64(&map, "keys", sessions->key_count);
+    mp_put_u64(&map, "key_bytes", keys_bytes(&sessions->keys));
+    mp_put_u64(&map, "key_reach_ms", keys_reach_ms(&sessions->keys));
+    mp_put_u64(&map, "keys", keys_count(&sessions->keys));
     mp_put_u64(&map, "open", sessions->count);
 }
 
@@ -278,8 +279,9 @@ struct host_load host_load(const struct host *host)
         .apply_pending = host->apply->committed - host->apply->applied,
         .sessions = sessions->count,
         .session_bytes = sessions->bytes,
-        .keys = sessions->key_count,
-        .key_bytes = sessions->key_bytes,
+        .keys = keys_count(&sessions->keys),
+        .key_bytes = keys_bytes(&sessions->keys),
+        .key_reach_ms = keys_reach_ms(&sessions->keys),
         .snapshot_bytes = host->snapshots->size,
         .log_bytes = host->snapshots->log_bytes,
         .snapshot_taking = host->snapshots->stage != SNAPSHOT_NONE,

@@ -53,13 +53,14 @@ static enum error_code check_limits(const struct host *host, const struct reques
 }
 
 /* Returns until when a command may be sent again. A key expires, and a later retry would be done again, so half of its
- * time is a safe limit. Before INIT this node does not know that time. */
+ * minimum is a safe limit, even if that is lowered meanwhile (keys.h). Before INIT this node does not know it. */
 static uint64_t ask_again_until(const struct host *host, const struct waiter *waiter)
 {
     if (!waiter_is_deduplicated(waiter)) return 0;
     if (waiter->kind != REQUEST_KEYED) return waiter->deadline_us;
     if (!host->system->initialised) return 0;
-    uint64_t kept_us = host->requests->arrivals_us + host->settings.idempotency_timeout_ms * 500;
+    uint64_t min_ms = host->settings.idempotency_min_ms;
+    uint64_t kept_us = host->requests->arrivals_us + (min_ms < KEYS_GRACE_MS ? min_ms : KEYS_GRACE_MS) * 500;
     return kept_us < waiter->deadline_us ? kept_us : waiter->deadline_us;
 }
 

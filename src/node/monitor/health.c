@@ -291,8 +291,11 @@ bool health_write(void *context, struct buffer *out)
     struct node *node = context;
     struct health_report *report = memory_zero(1, sizeof *report);
     const struct raft_status status = node_raft_status(node);
+    const struct host_load load = host_load(node->host);
     report->wall_ms = net_wall_ms();
-    report->leaderless_ms = host_load(node->host).leaderless_us / 1000;
+    report->leaderless_ms = load.leaderless_us / 1000;
+    report->keys = load.keys;
+    report->key_reach_ms = load.key_reach_ms;
     report->leads = host_is_leader(node->host);
     snprintf(report->id, sizeof report->id, "%s", node->options->id);
     snprintf(report->leader, sizeof report->leader, "%s", status.leader.text);
@@ -313,7 +316,6 @@ bool health_write(void *context, struct buffer *out)
                           "may have lost the end of its log: if no leader is elected, start all voters");
     add_divergence(node, report);
     add_undone(node, report);
-    const struct host_load load = host_load(node->host);
     add_waits(node, &load, status.installing_index, report);
     add_limits(node, report);
     add_state_size(&load, report);

@@ -3,8 +3,8 @@
  * cluster or of one node, through any node that is up, by one request or two at the same moment.
  *
  * The settings in force are computed a second time here, along the one history of applied entries: a SETTINGS entry
- * changes them, unless block_bytes_max would exceed command_memory_max or keys would expire sooner. Every host and
- * every machine must use exactly these settings at every index, and a snapshot must bring them.
+ * changes them, unless block_bytes_max would exceed command_memory_max. Every host and every machine must use exactly
+ * these settings at every index, and a snapshot must bring them.
  */
 #include "sim/internal.h"
 
@@ -30,10 +30,10 @@ static const struct option {
     {"session_timeout_ms", true, {1, 2, 2, 4}},
     {"session_window", false, {1, 3, 8, 128}},
     {"sessions_max", false, {2, 10000, 10000, 10000}},
-    {"session_bytes_max", false, {65536, 268435456, 268435456, 268435456}},
-    {"idempotency_timeout_ms", true, {1, 2, 3, 4}},
-    {"idempotency_keys_max", false, {10, 60, 250000, 250000}},
-    {"idempotency_bytes_max", false, {65536, 67108864, 67108864, 67108864}},
+    {"session_bytes_max", false, {1024, 65536, 268435456, 268435456}},
+    {"idempotency_min_ms", true, {1, 2, 3, 4}},
+    {"idempotency_max_ms", false, {1000, 10000, 86400000, 86400000}},
+    {"idempotency_bytes_max", false, {1024, 4096, 67108864, 67108864}},
     {"snapshot_log_bytes", false, {1, 500, 2000, 50000}},
     {"trailing_entries", false, {0, 1, 20, 1000}},
     {"trailing_bytes", false, {0, 300, 2000, 67108864}},
@@ -133,8 +133,7 @@ static bool is_allowed(const struct settings *before, const struct settings *aft
 {
     bool touched =
         before->block_bytes_max != after->block_bytes_max || before->command_memory_max != after->command_memory_max;
-    return after->idempotency_timeout_ms >= before->idempotency_timeout_ms &&
-           (!touched || after->block_bytes_max <= after->command_memory_max);
+    return !touched || after->block_bytes_max <= after->command_memory_max;
 }
 
 void settings_follow(struct sim *sim, raft_index index, raft_term term)

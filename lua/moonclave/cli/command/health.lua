@@ -1,4 +1,5 @@
 local program = require "moonclave.program"
+local view = require "moonclave.cli.shell.view"
 
 local ANSWER_S = 2.0
 local STATUS = { healthy = 0, degraded = 1, unavailable = 3 }
@@ -64,9 +65,11 @@ return {
   summary = "check whether the cluster would survive losing a node",
   usage = "[--addr HOST:PORT,HOST:PORT] [--json]",
   help = [[
-Asks a node, the leader and then every member. Prints one line; if there are several problems, a line for each. Exit
-codes: 0 healthy, 1 degraded (it serves requests, but needs attention), 3 unavailable (no leader, the leader's state is
-wrong or disputed, the leader has stopped applying, no voter is healthy, or no node answers), 2 wrong usage.
+Asks a node, the leader and then every member. Prints one line; if there are several problems, a line for each. If
+the cluster keeps idempotency keys, a last line says how far back they reach.
+
+Exit codes: 0 healthy, 1 degraded (it serves requests, but needs attention), 3 unavailable (no leader, the leader's
+state is wrong or disputed, the leader has stopped applying, no voter is healthy, or no node answers), 2 wrong usage.
 
   moonclave health --addr 10.0.0.1:5001,10.0.0.2:5001 || page-somebody
 ]],
@@ -84,6 +87,7 @@ wrong or disputed, the leader has stopped applying, no voter is healthy, or no n
     for i, problem in ipairs(#report.problems > 1 and report.problems or {}) do
       lines[i + 1] = ("  %s%s%s"):format(problem.id, problem.id ~= "" and " " or "", problem.text)
     end
+    lines[#lines + 1] = view.keys(report)
     return report, table.concat(lines, "\n"), STATUS[report.state]
   end,
 }

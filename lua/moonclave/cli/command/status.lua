@@ -88,6 +88,7 @@ Only the leader knows these three. Each task of api.lua has a line: running, don
     add_latency(lines, status, leader or status)
     add_snapshot(lines, status)
     add_timers(lines, status)
+    lines[#lines + 1] = view.keys(status.sessions or {})
     add_tasks(lines, leader or status)
     add_warnings(lines, status)
     lines[#lines + 1] = view.members(members)

@@ -1,4 +1,4 @@
--- Texts that several commands show: the table of members, and how long commits take.
+-- Texts that several commands show: the table of members, how long commits take, and the idempotency keys.
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -43,6 +43,19 @@ end
 function M.latency(status)
   local latency = status.commit_latency
   return latency and ("p50 %s, p99 %s"):format(milliseconds(latency.p50_us), milliseconds(latency.p99_us))
+end
+
+function M.duration(ms)
+  local s = ms // 1000
+  if s < 60 then return s .. " s" end
+  if s < 3600 then return s // 60 .. " min" end
+  return s < 86400 and s // 3600 .. " h" or s // 86400 .. " d"
+end
+
+-- Says how far back a retry finds its idempotency key. Returns nil if no key is kept.
+function M.keys(figures)
+  if (figures.keys or 0) == 0 then return nil end
+  return ("idempotency keys: %d, reaching back %s"):format(figures.keys, M.duration(figures.key_reach_ms))
 end
 
 return M

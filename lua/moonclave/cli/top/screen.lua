@@ -50,13 +50,6 @@ local function bytes(value)
   return (unit > 1 and value < 10 and "%.1f %s" or "%.0f %s"):format(value, units[unit])
 end
 
-local function duration(ms)
-  local s = ms // 1000
-  if s < 60 then return s .. " s" end
-  if s < 3600 then return s // 60 .. " min" end
-  return s < 86400 and s // 3600 .. " h" or s // 86400 .. " d"
-end
-
 -- ---- the picture ----
 
 -- Adds a row, cut at the edge of the screen. `style` holds SGR parameters. Everything but printable ASCII is shown as
@@ -134,7 +127,7 @@ local function draw_chosen(self, node)
     line(self, "0", "  no snapshot yet")
   end
   line(self, "0", "  memory %s   processor %.0f%%   up %s", bytes(status.process.resident_bytes), node.processor * 100,
-    duration(status.uptime_ms))
+    view.duration(status.uptime_ms))
 end
 
 local function draw_events(self, top)

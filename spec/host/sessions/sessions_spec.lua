@@ -6,7 +6,8 @@ local sessions = require "native.sessions"
 local SECOND = 1000
 local OPEN, CLOSE = sessions.body "open", sessions.body "close"
 -- What counts beside the replies' own bytes (sessions.h).
-local SESSION, REPLY, KEY = 256, 64, 128
+local SESSION, REPLY, KEY = 256, 64, 47
+local NO_KEYS = "\xD9\x50" .. ("\0"):rep(80) -- the head of keys that were never used (keys.c)
 
 -- Sessions at a clock, with the settings given and small limits.
 local function machine(settings)
@@ -186,20 +187,57 @@ describe("a session", function()
     assert.are.equal("ok r11", command(s, 3, 11))
   end)
 
-  it("is not opened past sessions_max, until another is gone", function()
-    local s = machine { sessions_max = 2, session_timeout_ms = 10 * SECOND }
+  it("evicts the least recently used one at sessions_max, whose commands are refused and not done again", function()
+    local s = machine { sessions_max = 2 }
     open(s, 3)
-    s:advance(1005 * SECOND)
     open(s, 4)
-    assert.are.equal("overloaded", (s:session { index = 5, body = OPEN }))
-    s:advance(1010 * SECOND)
-    assert.are.equal(6, open(s, 6).session)
-    assert.are.equal("overloaded", (s:session { index = 7, body = OPEN }))
-    s:session { index = 8, session = 6, body = CLOSE }
-    open(s, 9)
+    assert.are.equal("ok r1", command(s, 4, 1))
+    s:advance(1000 * SECOND + 1)
+    assert.are.equal("ok r1", command(s, 3, 1))
+    s:advance(1005 * SECOND)
+    open(s, 5)
+    assert.are.same({ "session_expired", "ok r1 again" }, { command(s, 4, 1), command(s, 3, 1) })
   end)
 
-  it("past session_bytes_max runs nothing new, but answers retries, and goes on where it makes its own space",
+  it("is not evicted within a second of its last use", function()
+    local s = machine { sessions_max = 1 }
+    open(s, 3)
+    s:advance(1001 * SECOND - 1)
+    assert.are.equal("overloaded", try_open(s, 4))
+    s:advance(1001 * SECOND)
+    assert.are.equal("ok", try_open(s, 5))
+  end)
+
+  it("is evicted in the same order after a snapshot, among those that were used in one millisecond", function()
+    local before = machine { sessions_max = 3 }
+    for id = 3, 5 do open(before, id) end
+    before:advance(1001 * SECOND)
+    for _, id in ipairs { 5, 3, 4 } do command(before, id, 1) end
+    for _, s in ipairs { assert(sessions.decode(before:encode(), { sessions_max = 3 })), before } do
+      s:advance(1005 * SECOND)
+      for i, id in ipairs { 5, 3 } do
+        open(s, 10 + i)
+        assert.are.equal("session_expired", command(s, id, 1))
+      end
+      assert.are.equal("ok r1 again", command(s, 4, 1))
+    end
+  end)
+
+  it("evicts as many idle ones as its command or its opening needs at session_bytes_max", function()
+    local s = machine()
+    for id = 1, 5 do
+      open(s, id)
+      command(s, id, 1, "b", ("x"):rep(30000))
+    end
+    s:configure { session_bytes_max = 65536 }
+    s:advance(1005 * SECOND)
+    assert.are.equal("ok", command_code(s, 1, 2, ("x"):rep(30000)))
+    assert.are.equal(2, s:figures().open)
+    open(s, 6)
+    assert.are.same({ "ok again", "session_expired" }, { command_code(s, 1, 1), command_code(s, 5, 1) })
+  end)
+
+  it("among busy ones past session_bytes_max runs nothing new, but answers retries, and makes its own space",
     function()
     local s = machine { session_bytes_max = 65536, session_window = 2 }
     open(s, 3)
@@ -222,7 +260,7 @@ describe("an idempotency key", function()
     assert.are.equal("ok one", keyed(s, "k", "b", "one"))
     assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
     assert.are.equal("ok two", keyed(s, "l", "b", "two"))
-    assert.are.same({ open = 0, bytes = 0, keys = 2, key_bytes = 2 * (128 + 3) }, s:figures())
+    assert.are.same({ open = 0, bytes = 0, keys = 2, key_bytes = 2 * (KEY + 3) }, s:figures())
   end)
 
   it("with another command is refused", function()
@@ -249,12 +287,16 @@ describe("an idempotency key", function()
 
   it("has this hash for ever, by whatever node a retry comes in", function()
     local function hex(text, nth) return ("%016x %016x"):format(sessions.key(text, nth)) end
-    assert.are.equal("73303ac437713a03 c66df6b9fbffdb4e", hex("order-17", 0))
-    assert.are.equal("b011f352801ac4d1 65477b9b7a02dd99", hex("order-17", 1))
+    assert.are.equal("920484e18e0f3e29 c02c76eabbbf7d8f", hex("order-17", 0))
+    assert.are.equal("5c3fae9d9970c897 0d998e1461288977", hex("order-17", 1))
+    -- These are BLAKE2s of exactly one block, of one byte more, and of the longest key, as other programs compute it.
+    assert.are.equal("87bf0c704295ccfa ab07bd9b6f0d0f81", hex(("a"):rep(56), 0))
+    assert.are.equal("5973c91455eb95e1 033d1273b8e3db49", hex(("a"):rep(57), 0))
+    assert.are.equal("8aa7a5ecf98d85d0 3af404c56b31e41c", hex(("a"):rep(255), 0))
   end)
 
   it("is kept for its time and then forgotten, by entries that come often enough", function()
-    local s = machine { idempotency_timeout_ms = 16 * SECOND }
+    local s = machine { idempotency_min_ms = 16 * SECOND, idempotency_max_ms = 16 * SECOND }
     keyed(s, "k", "b", "one")
     for i = 1, 15 do s:advance((1000 + i) * SECOND) end
     assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
@@ -266,7 +308,7 @@ describe("an idempotency key", function()
   end)
 
   it("survives a leader's clock that jumps: a gap counts as a sixteenth of the time at most", function()
-    local s = machine { idempotency_timeout_ms = 16 * SECOND }
+    local s = machine { idempotency_min_ms = 16 * SECOND, idempotency_max_ms = 16 * SECOND }
     keyed(s, "k", "b", "one")
     s:advance(1 << 50)
     assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
@@ -274,24 +316,6 @@ describe("an idempotency key", function()
     assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
     s:advance((1 << 50) + 15 * SECOND)
     assert.are.equal("ok two", keyed(s, "k", "b", "two"))
-  end)
-
-  it("is not taken past the limits of number and of bytes; what is kept is answered", function()
-    local s = machine { idempotency_keys_max = 2, idempotency_timeout_ms = 16 * SECOND }
-    keyed(s, "k", "b", "one")
-    s:advance(1001 * SECOND)
-    keyed(s, "l", "b", "two")
-    assert.are.equal("overloaded", keyed(s, "m", "b", "x"))
-    assert.are.equal("ok one again", keyed(s, "k", "b", "x"))
-    for i = 2, 16 do s:advance((1000 + i) * SECOND) end
-    assert.are.equal("ok three", keyed(s, "m", "b", "three"))
-    assert.are.equal("overloaded", keyed(s, "n", "b", "x"))
-    s = machine { idempotency_bytes_max = 65536 }
-    keyed(s, "k", "b", ("x"):rep(65000))
-    assert.are.equal("ok more", keyed(s, "l", "b", "more") )
-    assert.are.equal("ok y", keyed(s, "m", "b", "y"))
-    assert.are.equal("ok " .. ("z"):rep(300), keyed(s, "n", "b", ("z"):rep(300)))
-    assert.are.equal("overloaded", keyed(s, "o", "b", "x"))
   end)
 end)
 
@@ -360,13 +384,16 @@ end)
 describe("sessions as bytes", function()
   it("have these", function()
     local s = sessions.new { session_window = 2 }
-    assert.are.equal("\x85\xA6age_ms\x00\xA8clock_ms\x00\xA4keys\x80\xA4open\x80\xA7version\x01", s:encode())
+    assert.are.equal("\x85\xA8clock_ms\x00\xA8key_head" .. NO_KEYS .. "\xA4keys\x80\xA4open\x80\xA7version\x01",
+      s:encode())
     s:advance(5)
     open(s, 3)
     command(s, 3, 2, "b", "r")
     local hash = ("<i8"):pack(base.hash "b")
-    assert.are.equal("\x85\xA6age_ms\x05\xA8clock_ms\x05\xA4keys\x80\xA4open\x81\x03\x84\xA6active\x05\xA5floor\x00"
-      .. "\xA5owner\x00\xA7replies\x81\x02\xC4\x1B" .. hash .. ("\0"):rep(16) .. "\0\0r\xA7version\x01", s:encode())
+    local head = "\xC4\x50" .. ("<i8i8i8i8i8i8i8i8i8i8"):pack(0, 0, 0, 0, 5, 300000, 300000, 0, 0, 0)
+    assert.are.equal("\x85\xA8clock_ms\x05\xA8key_head" .. head .. "\xA4keys\x80\xA4open\x81\x03\x85\xA6active\x05"
+      .. "\xA5floor\x00\xA5owner\x00\xA4rank\x00\xA7replies\x81\x02\xC4\x13" .. hash .. ("\0"):rep(8) .. "\0\0r"
+      .. "\xA7version\x01", s:encode())
   end)
 
   -- One step of a random history on several machines at once: all must answer alike.
@@ -401,8 +428,8 @@ describe("sessions as bytes", function()
 
   it("read back answer everything that follows as the ones that wrote them, and write the same bytes", function()
     local settings = {
-      session_timeout_ms = 3000, session_window = 6, sessions_max = 12, idempotency_timeout_ms = 2000,
-      idempotency_keys_max = 20, session_bytes_max = 65536,
+      session_timeout_ms = 3000, session_window = 6, sessions_max = 12, idempotency_min_ms = 2000,
+      idempotency_max_ms = 3000, idempotency_bytes_max = 1500, session_bytes_max = 65536,
     }
     local kinds = {}
     for seed = 1, 60 do
@@ -471,14 +498,14 @@ describe("sessions as bytes", function()
   end)
 
   it("that are not what sessions look like are refused", function()
-    local function whole(keys, opened, age, clock)
-      return "\x85\xA6age_ms" .. (age or "\x09") .. "\xA8clock_ms" .. (clock or "\x09") .. "\xA4keys" .. keys
+    local function whole(keys, opened, clock)
+      return "\x85\xA8clock_ms" .. (clock or "\x09") .. "\xA8key_head" .. NO_KEYS .. "\xA4keys" .. keys
         .. "\xA4open" .. opened .. "\xA7version\x01"
     end
     local function session(active, floor, replies)
-      return "\x84\xA6active" .. active .. "\xA5floor" .. floor .. "\xA5owner\x00\xA7replies" .. replies
+      return "\x85\xA6active" .. active .. "\xA5floor" .. floor .. "\xA5owner\x00\xA4rank\x00\xA7replies" .. replies
     end
-    local kept = "\xBA" .. ("\0"):rep(24) .. "\0\0"
+    local kept = "\xB2" .. ("\0"):rep(16) .. "\0\0"
     assert.is_truthy(sessions.decode(whole("\x90", "\x81\x03" .. session("\x09", "\x00", "\x81\x04" .. kept))))
     for what, bytes in pairs {
       ["no table of keys"] = whole("\x01", "\x90"),
@@ -490,10 +517,7 @@ describe("sessions as bytes", function()
       ["a reply below the floor"] = whole("\x90", "\x81\x03" .. session("\x09", "\x04", "\x81\x04" .. kept)),
       ["a reply that is none"] = whole("\x90", "\x81\x03" .. session("\x09", "\x00", "\x81\x04\xA1x")),
       ["a reply with a code that is none"] = whole("\x90", "\x81\x03"
-        .. session("\x09", "\x00", "\x81\x04\xC4\x1A" .. ("\0"):rep(24) .. "\xFF\xFF")),
-      ["a key with a short name"] = whole("\x81\xC4\x17" .. ("\xFF"):rep(23) .. kept, "\x90"),
-      ["a key kept in the future"] = whole("\x81\xC4\x18" .. ("\xFF"):rep(24) .. "\xBA" .. ("\0"):rep(16)
-        .. "\x0A" .. ("\0"):rep(9), "\x90"),
+        .. session("\x09", "\x00", "\x81\x04\xC4\x12" .. ("\0"):rep(16) .. "\xFF\xFF")),
       ["numbers that are not shortest"] = whole("\x90", "\x90", "\xCC\x09"),
       ["a float"] = whole("\x90", "\x90", "\xCB" .. ("\0"):rep(8)),
       ["gigabytes in five bytes"] = "\xDF\xFF\xFF\xFF\xFF",
@@ -543,7 +567,7 @@ describe("a limit of bytes", function()
   it("lets a key be taken while a single byte is free", function()
     for _, free in ipairs { 1, 0 } do
       local s = machine { idempotency_bytes_max = MOST }
-      assert.equal("ok", keyed_code(s, "k", ("x"):rep(MOST - KEY - free)))
+      assert.equal("ok", keyed_code(s, "k", ("x"):rep(MOST - KEY - 4 - free)))
       assert.equal(free == 1 and "ok" or "overloaded", keyed_code(s, "l"))
       assert.equal("ok again", keyed_code(s, "k"))
     end
@@ -594,7 +618,7 @@ describe("keys", function()
   end)
 
   it("are forgotten in the order they came, however many came and went", function()
-    local s = machine { idempotency_timeout_ms = 1600 }
+    local s = machine { idempotency_min_ms = 1600, idempotency_max_ms = 1600 }
     local clock, taken, kept = 1000000, 0, {}
     local function take(count)
       clock = clock + 100 -- a sixteenth of the time: a key is kept for 16 of these
@@ -624,18 +648,16 @@ describe("keys", function()
 end)
 
 describe("the bytes of sessions", function()
-  local kept = "\xBA" .. ("\0"):rep(24) .. "\0\0"
-  local aged = "\xBA" .. ("\0"):rep(16) .. "\1" .. ("\0"):rep(9)
-  local NAME = "\xC4\x18" .. ("\xFF"):rep(23)
+  local kept = "\xB2" .. ("\0"):rep(16) .. "\0\0"
 
   local function whole(keys, opened, change)
     change = change or {}
-    return "\x85\xA6age_ms" .. (change.age or "\x09") .. "\xA8clock_ms" .. (change.clock or "\x09") .. "\xA4keys"
-      .. keys .. "\xA4open" .. opened .. "\xA7version" .. (change.version or "\x01")
+    return "\x85\xA8clock_ms" .. (change.clock or "\x09") .. "\xA8key_head" .. (change.head or NO_KEYS)
+      .. "\xA4keys" .. keys .. "\xA4open" .. opened .. "\xA7version" .. (change.version or "\x01")
   end
 
   local function session(active, floor, replies)
-    return "\x84\xA6active" .. active .. "\xA5floor" .. floor .. "\xA5owner\x00\xA7replies" .. replies
+    return "\x85\xA6active" .. active .. "\xA5floor" .. floor .. "\xA5owner\x00\xA4rank\x00\xA7replies" .. replies
   end
 
   local GOOD = session("\x09", "\x00", "\x90")
@@ -662,7 +684,7 @@ describe("the bytes of sessions", function()
     refused {
       ["more behind them"] = other .. "\0",
       ["a version as text"] = whole("\x90", "\x90", { version = "\xA11" }),
-      ["no version"] = "\x84\xA6age_ms\x09\xA8clock_ms\x09\xA4keys\x90\xA4open\x90",
+      ["no version"] = "\x84\xA8clock_ms\x09\xA8key_head" .. NO_KEYS .. "\xA4keys\x90\xA4open\x90",
       ["a list"] = "\x95\x09\x09\x90\x90\x01",
     }
   end)
@@ -670,14 +692,16 @@ describe("the bytes of sessions", function()
   it("have the things that sessions have, each of its kind, and no others", function()
     local float = "\xCB" .. ("\0"):rep(8)
     refused {
-      ["one thing more"] = "\x86\xA6age_ms\x09\xA8clock_ms\x09\xA4keys\x90\xA4open\x90\xA7version\x01\xA1z\x01",
+      ["one thing more"] = "\x86\xA8clock_ms\x09\xA8key_head" .. NO_KEYS .. "\xA4keys\x90\xA4open\x90"
+        .. "\xA7version\x01\xA1z\x01",
       ["no sessions"] = whole("\x90", "\x01"),
-      ["an age as text"] = whole("\x90", "\x90", { age = "\xA11" }),
+      ["a number for the head of the keys"] = whole("\x90", "\x90", { head = "\x01" }),
       ["a clock with a fraction"] = whole("\x90", "\x90", { clock = "\xCB\x3F\xE0" .. ("\0"):rep(6) }),
     }
     for what, one in pairs {
-      ["one thing more"] = "\x85\xA6active\x09\xA5floor\x00\xA5owner\x00\xA7replies\x90\xA1z\x01",
-      ["an owner as text"] = "\x84\xA6active\x09\xA5floor\x00\xA5owner\xA1x\xA7replies\x90",
+      ["one thing more"] = "\x86\xA6active\x09\xA5floor\x00\xA5owner\x00\xA4rank\x00\xA7replies\x90\xA1z\x01",
+      ["an owner as text"] = "\x85\xA6active\x09\xA5floor\x00\xA5owner\xA1x\xA4rank\x00\xA7replies\x90",
+      ["a rank as text"] = "\x85\xA6active\x09\xA5floor\x00\xA5owner\x00\xA4rank\xA1x\xA7replies\x90",
       ["one thing less"] = "\x82\xA6active\x09\xA5floor\x00",
       ["a time with a fraction"] = session(float, "\x00", "\x90"),
       ["a floor with a fraction"] = session("\x09", float, "\x90"),
@@ -685,8 +709,7 @@ describe("the bytes of sessions", function()
       ["a reply without a number"] = session("\x09", "\x00", "\x81\xA1x" .. kept),
       ["a reply that is a number"] = session("\x09", "\x00", "\x81\x04\x07"),
       ["a reply that is a table"] = session("\x09", "\x00", "\x81\x04\x90"),
-      ["a reply with an age"] = session("\x09", "\x00", "\x81\x04" .. aged),
-      ["a reply that ends in its head"] = session("\x09", "\x00", "\x81\x04\xB9" .. ("\0"):rep(25)),
+      ["a reply that ends in its head"] = session("\x09", "\x00", "\x81\x04\xB1" .. ("\0"):rep(17)),
       ["a bad reply behind a good one"] = session("\x09", "\x00", "\x82\x04" .. kept .. "\x05\xA1x"),
     } do
       refused {
@@ -695,19 +718,5 @@ describe("the bytes of sessions", function()
         [what .. ", behind a sound session"] = whole("\x90", "\x82\x03" .. GOOD .. "\x07" .. one),
       }
     end
-    for what, one in pairs {
-      ["a key that is a number"] = "\x05" .. kept,
-      ["a key with a number for its reply"] = NAME .. "\xFE\x07",
-      ["a key with a table for its reply"] = NAME .. "\xFE\x90",
-      ["a key whose reply ends in its head"] = NAME .. "\xFE\xB9" .. ("\0"):rep(25),
-      ["a key whose reply has no code"] = NAME .. "\xFE\xBA" .. ("\0"):rep(24) .. "\xFF\xFF",
-    } do
-      refused {
-        [what] = whole("\x81" .. one, "\x90"),
-        [what .. ", behind a sound key"] = whole("\x82" .. NAME .. "\x00" .. kept .. one, "\x90"),
-      }
-    end
-    assert.is_truthy(sessions.decode(whole("\x82" .. NAME .. "\x00" .. kept .. NAME .. "\xFE" .. kept,
-      "\x82\x03" .. GOOD .. "\x07" .. GOOD)))
   end)
 end)

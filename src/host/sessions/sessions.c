@@ -1,22 +1,20 @@
-/* The rules of sessions and keys: see sessions.h. All sessions have the same timeout, and so have all keys, so what
- * expires next is always first in a list. */
-#include "host/replica/sessions.h"
+/* The rules of sessions and keys: see sessions.h. The sessions are listed by their last use, so the first one is the
+ * next to expire or to be evicted. */
+#include "host/sessions/internal.h"
 
-#include "base/format.h"
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "base/types/limits.h"
 #include "base/types/request.h"
 
 #include <assert.h>
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
-#define GAP_PARTS 16 /* a gap between entries ages keys by at most this part of idempotency_timeout_ms */
-#define TEXT_MAX  256
+#define TEXT_MAX 512
 
 static void put(struct sessions *sessions, struct state_table *table, struct state_key key, struct state_value value)
 {
@@ -24,9 +22,7 @@ static void put(struct sessions *sessions, struct state_table *table, struct sta
     assert(fits); /* four levels deep */
 }
 
-/* Puts a value in a transaction of its own. */
-static void put_alone(struct sessions *sessions, struct state_table *table, struct state_key key,
-                      struct state_value value)
+void sessions_put(struct sessions *sessions, struct state_table *table, struct state_key key, struct state_value value)
 {
     state_begin(sessions->tree);
     put(sessions, table, key, value);
@@ -53,7 +49,7 @@ void sessions_init(struct sessions *sessions)
     sessions->tree = state_new();
     state_begin(sessions->tree);
     struct state_table *root = state_root(sessions->tree);
-    sessions->keys = state_make_table(sessions->tree, root, state_key_text("keys"));
+    keys_init(&sessions->keys, sessions->tree, state_make_table(sessions->tree, root, state_key_text("keys")));
     sessions->open = state_make_table(sessions->tree, root, state_key_text("open"));
     state_commit(sessions->tree);
 }
@@ -62,7 +58,7 @@ void sessions_deinit(struct sessions *sessions)
 {
     state_free(sessions->tree);
     memory_free(sessions->slots);
-    memory_free(sessions->key_ages);
+    keys_deinit(&sessions->keys);
     memset(sessions, 0, sizeof *sessions);
 }
 
@@ -71,68 +67,32 @@ uint64_t sessions_hash(const struct sessions *sessions)
     uint8_t bytes[24];
     put_u64(bytes, state_hash(sessions->tree));
     put_u64(bytes + 8, sessions->clock_ms);
-    put_u64(bytes + 16, sessions->age_ms);
+    put_u64(bytes + 16, keys_hash(&sessions->keys));
     return hash_bytes(bytes, sizeof bytes);
 }
 
 /* ---- kept replies ---- */
 
-/* A kept reply is a string of these fields, in their order. */
-#define KEPT_HEAD 26
-struct kept {
-    uint64_t command_hash; /* of the command's bytes, and of the request that it came from */
-    uint64_t inputs_hash;  /* from its provenance */
-    uint64_t age_ms;       /* of a key; 0 in a session */
-    enum error_code code;
-    struct slice reply;
-};
+/* In a session, a kept reply is a string of the fields of `struct kept`, in their order. */
+#define KEPT_HEAD 18
 
 static void kept_write(const struct kept *kept, struct buffer *out)
 {
     uint8_t head[KEPT_HEAD];
     put_u64(head, kept->command_hash);
     put_u64(head + 8, kept->inputs_hash);
-    put_u64(head + 16, kept->age_ms);
-    put_u16(head + 24, (uint16_t)kept->code);
+    put_u16(head + 16, (uint16_t)kept->code);
     buffer_append(out, head, sizeof head);
     buffer_append_slice(out, kept->reply);
 }
 
-static bool kept_read(struct slice bytes, struct kept *kept)
+bool kept_read(struct slice bytes, struct kept *kept)
 {
-    if (bytes.size < KEPT_HEAD || !error_from_number(get_u16(bytes.data + 24), &kept->code)) return false;
+    if (bytes.size < KEPT_HEAD || !error_from_number(get_u16(bytes.data + 16), &kept->code)) return false;
     kept->command_hash = get_u64(bytes.data);
     kept->inputs_hash = get_u64(bytes.data + 8);
-    kept->age_ms = get_u64(bytes.data + 16);
     kept->reply = slice_of(bytes.data + KEPT_HEAD, bytes.size - KEPT_HEAD);
     return true;
-}
-
-/* ---- keys, oldest first ---- */
-
-static void sessions_attach_key(struct sessions *sessions, const uint8_t *name, uint64_t age_ms, size_t reply_size)
-{
-    if (sessions->key_at > sessions->key_capacity / 2) {
-        memmove(sessions->key_ages, sessions->key_ages + sessions->key_at,
-                sessions->key_count * sizeof *sessions->key_ages);
-        sessions->key_at = 0;
-    }
-    size_t at = sessions->key_at + sessions->key_count++;
-    sessions->key_ages = memory_grow(sessions->key_ages, at, &sessions->key_capacity, sizeof *sessions->key_ages);
-    memcpy(sessions->key_ages[at].name, name, KEY_NAME_SIZE);
-    sessions->key_ages[at].age_ms = age_ms;
-    sessions->key_bytes += KEY_COST + reply_size;
-}
-
-static void forget_oldest_key(struct sessions *sessions)
-{
-    struct state_key key = state_key_string(slice_of(sessions->key_ages[sessions->key_at].name, KEY_NAME_SIZE));
-    struct state_value value = state_get(sessions->keys, key);
-    assert(value.type == STATE_STRING);
-    sessions->key_bytes -= KEY_COST + value.string.size - KEPT_HEAD;
-    put_alone(sessions, sessions->keys, key, state_nil());
-    sessions->key_at++;
-    sessions->key_count--;
 }
 
 /* ---- sessions ---- */
@@ -177,14 +137,25 @@ static void link_newest(struct sessions *sessions, struct session *session)
     sessions->newest = slot;
 }
 
-/* Moves the session to the end of the list, because it expires last now. */
+/* Returns the rank of a session that is about to join the end of the list. */
+static uint64_t next_rank(const struct sessions *sessions)
+{
+    const struct session *newest = sessions->newest != 0 ? &sessions->slots[sessions->newest - 1] : NULL;
+    return newest != NULL && newest->active_ms == sessions->clock_ms ? newest->rank + 1 : 0;
+}
+
+/* Moves the session to the end of the list. Its time and rank let a restored node list the sessions in this order. */
 static void touch(struct sessions *sessions, struct session *session)
 {
     if (session->active_ms == sessions->clock_ms) return;
     unlink_session(sessions, session);
+    uint64_t rank = next_rank(sessions);
+    if (rank != session->rank)
+        sessions_put(sessions, session->table, state_key_text("rank"), state_integer((int64_t)rank));
+    session->rank = rank;
     session->active_ms = sessions->clock_ms;
     link_newest(sessions, session);
-    put_alone(sessions, session->table, state_key_text("active"), state_integer((int64_t)session->active_ms));
+    sessions_put(sessions, session->table, state_key_text("active"), state_integer((int64_t)session->active_ms));
 }
 
 /* Finds and renews the entry's session. If its owner has no such session, writes the refusal and returns null. */
@@ -196,8 +167,8 @@ static struct session *use(struct sessions *sessions, const struct raft_entry *e
         touch(sessions, session);
     else
         refuse(code, reply, ERROR_SESSION_EXPIRED,
-               "session %" PRIu64 " is not open: it has expired, was closed, or "
-               "was opened with a token of another name",
+               "session %" PRIu64 " is not open: it has expired, was closed, was evicted "
+               "to make room for other sessions, or was opened with a token of another name",
                entry->session);
     return session;
 }
@@ -214,9 +185,7 @@ static size_t bytes_below(const struct session *session, uint64_t floor)
     return bytes;
 }
 
-/* Takes a slot for a session whose table is in the tree, and reads owner, floor and replies from there. The caller
- * sets active_ms, and adds sessions in that order. */
-static struct session *sessions_attach(struct sessions *sessions, uint64_t id, struct state_table *table)
+void sessions_attach(struct sessions *sessions, uint64_t id, struct state_table *table)
 {
     uint32_t slot = sessions->free;
     if (slot != 0) {
@@ -231,6 +200,8 @@ static struct session *sessions_attach(struct sessions *sessions, uint64_t id, s
     session->replies = state_get_table(table, state_key_text("replies"));
     session->floor = (uint64_t)state_get(table, state_key_text("floor")).integer;
     session->owner = (uint64_t)state_get(table, state_key_text("owner")).integer;
+    session->active_ms = (uint64_t)state_get(table, state_key_text("active")).integer;
+    session->rank = (uint64_t)state_get(table, state_key_text("rank")).integer;
     session->highest = session->floor;
     session->bytes = SESSION_COST + bytes_below(session, INT64_MAX);
     struct state_cursor cursor;
@@ -242,7 +213,6 @@ static struct session *sessions_attach(struct sessions *sessions, uint64_t id, s
     link_newest(sessions, session);
     sessions->count++;
     sessions->bytes += session->bytes;
-    return session;
 }
 
 static void close_session(struct sessions *sessions, struct session *session)
@@ -251,7 +221,7 @@ static void close_session(struct sessions *sessions, struct session *session)
     unlink_session(sessions, session);
     sessions->count--;
     sessions->bytes -= session->bytes;
-    put_alone(sessions, sessions->open, state_key_integer((int64_t)session->id), state_nil());
+    sessions_put(sessions, sessions->open, state_key_integer((int64_t)session->id), state_nil());
     *session = (struct session){.next = sessions->free};
     sessions->free = slot;
 }
@@ -272,25 +242,33 @@ static void raise_floor(struct sessions *sessions, struct session *session, uint
     while (state_scan_next(&cursor, &key, &value)) put(sessions, session->replies, key, state_nil());
 }
 
-/* ---- time ---- */
+/* ---- ending sessions ---- */
+
+/* Closes the least recently used session if it has been idle for so long. Returns whether it did. */
+static bool close_idle(struct sessions *sessions, uint64_t idle_ms_min)
+{
+    if (sessions->oldest == 0) return false;
+    struct session *session = &sessions->slots[sessions->oldest - 1];
+    if (sessions->clock_ms - session->active_ms < idle_ms_min) return false;
+    close_session(sessions, session);
+    return true;
+}
+
+/* Evicts idle sessions until less than `bytes_max` is kept. Returns false if that is not enough. */
+static bool make_room(struct sessions *sessions, uint64_t bytes_max)
+{
+    while (sessions->bytes >= bytes_max) {
+        if (!close_idle(sessions, SESSION_IDLE_MS)) return false;
+    }
+    return true;
+}
 
 void sessions_advance(struct sessions *sessions, const struct settings *settings, uint64_t clock_ms)
 {
-    uint64_t passed = clock_ms > sessions->clock_ms ? clock_ms - sessions->clock_ms : 0;
-    uint64_t max = settings->idempotency_timeout_ms / GAP_PARTS;
-    sessions->clock_ms += passed;
-    sessions->age_ms += passed < max ? passed : max;
-    while (sessions->oldest != 0) {
-        struct session *session = &sessions->slots[sessions->oldest - 1];
-        uint64_t idle_ms = sessions->clock_ms - session->active_ms;
-        if (idle_ms < settings->session_timeout_ms) break;
-        close_session(sessions, session);
-    }
-    while (sessions->key_count > 0) {
-        uint64_t kept_ms = sessions->key_ages[sessions->key_at].age_ms;
-        if (sessions->age_ms - kept_ms < settings->idempotency_timeout_ms) break;
-        forget_oldest_key(sessions);
-    }
+    uint64_t passed_ms = clock_ms > sessions->clock_ms ? clock_ms - sessions->clock_ms : 0;
+    sessions->clock_ms += passed_ms;
+    while (close_idle(sessions, settings->session_timeout_ms)) continue;
+    keys_advance(&sessions->keys, settings, passed_ms);
 }
 
 void sessions_end_all(struct sessions *sessions)
@@ -300,12 +278,11 @@ void sessions_end_all(struct sessions *sessions)
 
 /* ---- commands ---- */
 
-/* The owner is not hashed with the key, because a client could then forge a key that equals one of another owner. */
+/* The digest of a key is cryptographic, so no client can find a key whose name equals that of another key or owner. */
 static void name_of(const struct raft_entry *entry, uint8_t name[KEY_NAME_SIZE])
 {
-    put_u64(name, entry->session);
+    put_u64(name, entry->session ^ hash_pair(entry->provenance.owner, 0));
     put_u64(name + 8, entry->sequence);
-    put_u64(name + 16, entry->provenance.owner);
 }
 
 static uint64_t command_hash(const struct raft_entry *entry)
@@ -333,14 +310,11 @@ static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code, 
 }
 
 /* The sequence or key has a kept reply: a retry gets it, and any other command is refused. */
-static bool replay(const struct raft_entry *entry, struct slice bytes, enum error_code *code, struct buffer *reply)
+static bool replay(const struct raft_entry *entry, const struct kept *kept, enum error_code *code, struct buffer *reply)
 {
-    struct kept kept;
-    bool valid = kept_read(bytes, &kept);
-    assert(valid);
-    if (!is_retry(entry, &kept)) return refuse_reuse(entry, code, reply);
-    *code = kept.code;
-    buffer_append_slice(reply, kept.reply);
+    if (!is_retry(entry, kept)) return refuse_reuse(entry, code, reply);
+    *code = kept->code;
+    buffer_append_slice(reply, kept->reply);
     return false;
 }
 
@@ -348,18 +322,21 @@ static bool admit_keyed(struct sessions *sessions, const struct settings *settin
                         enum error_code *code, struct buffer *reply)
 {
     uint8_t name[KEY_NAME_SIZE];
+    struct kept kept;
     name_of(entry, name);
-    struct state_value value = state_get(sessions->keys, state_key_string(slice_of(name, sizeof name)));
-    if (value.type == STATE_STRING) return replay(entry, value.string, code, reply);
-    if (sessions->key_count >= settings->idempotency_keys_max)
-        return refuse(code, reply, ERROR_OVERLOADED,
-                      "%zu idempotency keys are kept, and idempotency_keys_max is %" PRIu64 ": it was not done",
-                      sessions->key_count, settings->idempotency_keys_max);
-    if (sessions->key_bytes >= settings->idempotency_bytes_max)
-        return refuse(code, reply, ERROR_OVERLOADED,
-                      "the replies to idempotency keys fill idempotency_bytes_max, %" PRIu64 " bytes: it was not done",
-                      settings->idempotency_bytes_max);
-    return true;
+    if (keys_find(&sessions->keys, name, &kept)) return replay(entry, &kept, code, reply);
+    if (!keys_full(&sessions->keys, settings)) return true;
+    return refuse(code, reply, ERROR_OVERLOADED,
+                  "the idempotency keys of the last %" PRIu64 " s fill idempotency_bytes_max, %" PRIu64
+                  " bytes: the command was not done. %s",
+                  sessions->keys.min_ms / 1000, settings->idempotency_bytes_max, limit_way_out(LIMIT_IDEMPOTENCY_KEYS));
+}
+
+static bool refuse_bytes(const struct settings *settings, enum error_code *code, struct buffer *reply)
+{
+    return refuse(code, reply, ERROR_OVERLOADED,
+                  "the replies kept in busy sessions fill session_bytes_max, %" PRIu64 " bytes: it was not done. %s",
+                  settings->session_bytes_max, limit_way_out(LIMIT_SESSION_REPLIES));
 }
 
 static bool admit_in_session(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
@@ -371,7 +348,12 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
     if (sequence == 0 || sequence > INT64_MAX)
         return refuse(code, reply, ERROR_BAD_REQUEST, "a sequence in a session is from 1 to 2^63 - 1");
     struct state_value value = state_get(session->replies, state_key_integer((int64_t)sequence));
-    if (value.type == STATE_STRING) return replay(entry, value.string, code, reply);
+    if (value.type == STATE_STRING) {
+        struct kept kept;
+        bool valid = kept_read(value.string, &kept);
+        assert(valid);
+        return replay(entry, &kept, code, reply);
+    }
     if (sequence <= session->floor)
         return refuse(code, reply, ERROR_SEQUENCE_TOO_OLD,
                       "session %" PRIu64 " keeps no replies up to sequence %" PRIu64 ": %" PRIu64 " was not done now",
@@ -380,10 +362,7 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
     uint64_t highest = sequence > session->highest ? sequence : session->highest;
     uint64_t window = settings->session_window;
     size_t freed = highest > window ? bytes_below(session, highest - window) : 0;
-    if (sessions->bytes - freed < settings->session_bytes_max) return true;
-    return refuse(code, reply, ERROR_OVERLOADED,
-                  "the replies kept in sessions fill session_bytes_max, %" PRIu64 " bytes: it was not done",
-                  settings->session_bytes_max);
+    return make_room(sessions, settings->session_bytes_max + freed) || refuse_bytes(settings, code, reply);
 }
 
 bool sessions_admit(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
@@ -392,14 +371,6 @@ bool sessions_admit(struct sessions *sessions, const struct settings *settings, 
     if (entry->flags & RAFT_ENTRY_KEYED) return admit_keyed(sessions, settings, entry, code, reply);
     if (entry->session == 0) return true;
     return admit_in_session(sessions, settings, entry, code, reply);
-}
-
-static void keep_keyed(struct sessions *sessions, const struct raft_entry *entry, struct slice bytes)
-{
-    uint8_t name[KEY_NAME_SIZE];
-    name_of(entry, name);
-    put(sessions, sessions->keys, state_key_string(slice_of(name, sizeof name)), state_string(bytes));
-    sessions_attach_key(sessions, name, sessions->age_ms, bytes.size - KEPT_HEAD);
 }
 
 static void keep_in_session(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
@@ -425,18 +396,19 @@ void sessions_keep(struct sessions *sessions, const struct settings *settings, c
     struct kept kept = {
         .command_hash = command_hash(entry),
         .inputs_hash = entry->provenance.inputs_hash,
-        .age_ms = keyed ? sessions->age_ms : 0,
         .code = code,
         .reply = reply,
     };
+    if (keyed) {
+        uint8_t name[KEY_NAME_SIZE];
+        name_of(entry, name);
+        keys_add(&sessions->keys, settings, name, &kept, entry->seed);
+        return;
+    }
     struct buffer bytes = {0};
     kept_write(&kept, &bytes);
     state_begin(sessions->tree);
-    if (keyed) {
-        keep_keyed(sessions, entry, buffer_slice(&bytes));
-    } else {
-        keep_in_session(sessions, settings, entry, buffer_slice(&bytes));
-    }
+    keep_in_session(sessions, settings, entry, buffer_slice(&bytes));
     state_commit(sessions->tree);
     buffer_deinit(&bytes);
 }
@@ -456,22 +428,23 @@ static void write_session(const struct sessions *sessions, const struct settings
 static bool open_session(struct sessions *sessions, const struct settings *settings, uint64_t id, uint64_t owner,
                          enum error_code *code, struct buffer *reply)
 {
-    if (sessions->count >= settings->sessions_max)
-        return refuse(code, reply, ERROR_OVERLOADED, "%zu sessions are open, and sessions_max is %" PRIu64,
-                      sessions->count, settings->sessions_max);
-    if (sessions->bytes >= settings->session_bytes_max)
+    while (sessions->count >= settings->sessions_max) {
+        if (close_idle(sessions, SESSION_IDLE_MS)) continue;
         return refuse(code, reply, ERROR_OVERLOADED,
-                      "the replies kept in sessions fill session_bytes_max, %" PRIu64 " bytes",
-                      settings->session_bytes_max);
+                      "%zu sessions were used within the last second, and sessions_max is %" PRIu64 ". %s",
+                      sessions->count, settings->sessions_max, limit_way_out(LIMIT_SESSIONS));
+    }
+    if (!make_room(sessions, settings->session_bytes_max)) return refuse_bytes(settings, code, reply);
     while (find(sessions, id) != NULL) id++; /* a session from before a recovery has another offset */
     state_begin(sessions->tree);
     struct state_table *table = state_make_table(sessions->tree, sessions->open, state_key_integer((int64_t)id));
     put(sessions, table, state_key_text("active"), state_integer((int64_t)sessions->clock_ms));
     put(sessions, table, state_key_text("floor"), state_integer(0));
     put(sessions, table, state_key_text("owner"), state_integer((int64_t)owner));
+    put(sessions, table, state_key_text("rank"), state_integer((int64_t)next_rank(sessions)));
     state_make_table(sessions->tree, table, state_key_text("replies"));
     state_commit(sessions->tree);
-    sessions_attach(sessions, id, table)->active_ms = sessions->clock_ms;
+    sessions_attach(sessions, id, table);
     write_session(sessions, settings, id, reply);
     return true;
 }
@@ -510,155 +483,4 @@ enum error_code sessions_apply(struct sessions *sessions, const struct settings 
         if (session != NULL) close_session(sessions, session);
     }
     return code;
-}
-
-/* ---- snapshots: a canonical msgpack map {age_ms, clock_ms, keys, open, version} ---- */
-
-/* A session or key that was read, to be sorted by age. */
-struct found {
-    uint64_t time_ms;
-    uint64_t id;
-    struct state_table *table;
-    uint8_t name[KEY_NAME_SIZE];
-    size_t reply_size;
-};
-
-/* The numbers are in the tree only while the snapshot begins. */
-struct state_snapshot *sessions_snapshot(struct sessions *sessions)
-{
-    static const char *const names[] = {"age_ms", "clock_ms", "version"};
-    const uint64_t values[] = {sessions->age_ms, sessions->clock_ms, FORMAT_LEVEL};
-    struct state_table *root = state_root(sessions->tree);
-    state_begin(sessions->tree);
-    for (size_t i = 0; i < 3; i++) put(sessions, root, state_key_text(names[i]), state_integer((int64_t)values[i]));
-    state_commit(sessions->tree);
-    struct state_snapshot *snapshot = state_snapshot_begin(sessions->tree);
-    for (size_t i = 0; i < 3; i++) put_alone(sessions, root, state_key_text(names[i]), state_nil());
-    return snapshot;
-}
-
-static enum error_code corrupt(struct sessions *sessions, struct error *error)
-{
-    sessions_deinit(sessions);
-    sessions_init(sessions);
-    return error_set(error, ERROR_CORRUPT, "the sessions are not readable: their bytes are damaged");
-}
-
-static bool take_integer(struct sessions *sessions, const char *key, uint64_t *value)
-{
-    struct state_table *root = state_root(sessions->tree);
-    struct state_value found = state_get(root, state_key_text(key));
-    if (found.type != STATE_INTEGER) return false;
-    *value = (uint64_t)found.integer;
-    put_alone(sessions, root, state_key_text(key), state_nil());
-    return true;
-}
-
-/* Moves the numbers out of the tree, which then has only the two tables. */
-static bool take_root(struct sessions *sessions)
-{
-    struct state_table *root = state_root(sessions->tree);
-    uint64_t version;
-    bool map = state_is_object(root) && state_count(root) == 5;
-
-    bool numbers = map && take_integer(sessions, "age_ms", &sessions->age_ms) &&
-                   take_integer(sessions, "clock_ms", &sessions->clock_ms) &&
-                   take_integer(sessions, "version", &version);
-
-    sessions->keys = state_get_table(root, state_key_text("keys"));
-    sessions->open = state_get_table(root, state_key_text("open"));
-    return numbers && sessions->keys != NULL && sessions->open != NULL;
-}
-
-static bool read_session(const struct sessions *sessions, struct state_key key, struct state_value value,
-                         struct found *found)
-{
-    if (key.is_string || key.integer < 1 || value.type != STATE_TABLE) return false;
-    struct state_table *table = value.table;
-    struct state_value active = state_get(table, state_key_text("active"));
-    struct state_value floor = state_get(table, state_key_text("floor"));
-    struct state_value owner = state_get(table, state_key_text("owner"));
-    struct state_table *replies = state_get_table(table, state_key_text("replies"));
-    if (state_count(table) != 4 || active.type != STATE_INTEGER || floor.type != STATE_INTEGER || floor.integer < 0 ||
-        owner.type != STATE_INTEGER || replies == NULL || (uint64_t)active.integer > sessions->clock_ms)
-        return false;
-    struct state_cursor cursor;
-    struct state_key sequence;
-    struct state_value reply;
-    struct kept kept;
-    state_scan(&cursor, replies, &(struct state_range){0});
-    while (state_scan_next(&cursor, &sequence, &reply)) {
-        if (sequence.is_string || sequence.integer <= floor.integer || reply.type != STATE_STRING ||
-            !kept_read(reply.string, &kept) || kept.age_ms != 0)
-            return false;
-    }
-    *found = (struct found){.time_ms = (uint64_t)active.integer, .id = (uint64_t)key.integer, .table = table};
-    return true;
-}
-
-/* Items of the same age expire with the same entry, so their order does not matter. */
-static int by_time(const void *a, const void *b)
-{
-    const struct found *first = a, *second = b;
-    if (first->time_ms != second->time_ms) return first->time_ms < second->time_ms ? -1 : 1;
-    return first->id < second->id ? -1 : first->id > second->id;
-}
-
-static bool take_open(struct sessions *sessions)
-{
-    struct state_cursor cursor;
-    struct state_key key;
-    struct state_value value;
-    struct found *list = memory_zero((size_t)state_count(sessions->open) + 1, sizeof *list);
-    size_t count = 0;
-    bool valid = true;
-    state_scan(&cursor, sessions->open, &(struct state_range){0});
-    while (valid && state_scan_next(&cursor, &key, &value)) valid = read_session(sessions, key, value, &list[count++]);
-    if (valid) {
-        qsort(list, count, sizeof *list, by_time);
-        for (size_t i = 0; i < count; i++)
-            sessions_attach(sessions, list[i].id, list[i].table)->active_ms = list[i].time_ms;
-    }
-    memory_free(list);
-    return valid;
-}
-
-static bool take_keys(struct sessions *sessions)
-{
-    struct state_cursor cursor;
-    struct state_key key;
-    struct state_value value;
-    struct kept kept;
-    struct found *list = memory_zero((size_t)state_count(sessions->keys) + 1, sizeof *list);
-    size_t count = 0;
-    bool valid = true;
-    state_scan(&cursor, sessions->keys, &(struct state_range){0});
-    while (valid && state_scan_next(&cursor, &key, &value)) {
-        valid = key.is_string && key.string.size == KEY_NAME_SIZE && value.type == STATE_STRING &&
-                kept_read(value.string, &kept) && kept.age_ms <= sessions->age_ms;
-        if (!valid) break;
-        struct found *found = &list[count++];
-        *found = (struct found){.time_ms = kept.age_ms, .id = count, .reply_size = kept.reply.size};
-        memcpy(found->name, key.string.data, KEY_NAME_SIZE);
-    }
-    if (valid) {
-        qsort(list, count, sizeof *list, by_time);
-        for (size_t i = 0; i < count; i++)
-            sessions_attach_key(sessions, list[i].name, list[i].time_ms, list[i].reply_size);
-    }
-    memory_free(list);
-    return valid;
-}
-
-enum error_code sessions_restored(struct sessions *sessions, struct error *error)
-{
-    struct state_value version = state_get(state_root(sessions->tree), state_key_text("version"));
-    assert(sessions->count == 0 && sessions->key_count == 0);
-    if (version.type != STATE_INTEGER) return corrupt(sessions, error);
-    if (version.integer != FORMAT_LEVEL) {
-        corrupt(sessions, error); /* resets the sessions */
-        return format_check((uint64_t)version.integer, "the sessions", error);
-    }
-    if (!take_root(sessions) || !take_open(sessions) || !take_keys(sessions)) return corrupt(sessions, error);
-    return ERROR_OK;
 }

@@ -18,38 +18,38 @@
  * A command gets a kept reply if it comes from the same request, and either has the same bytes or was made by a handler
  * from the same inputs (script/api/retries.c). Any other command is refused (IDEMPOTENCY_CONFLICT).
  *
- * A command with RAFT_ENTRY_KEYED has the 128-bit hash of a client's key in (session, sequence). Its reply is kept for
- * at least idempotency_timeout_ms. The age of keys is counted separately: a gap between two entries counts as at most a
- * sixteenth of that time, so a leader whose clock is far ahead cannot make all keys expire at once. Keys may therefore
- * expire late, but never early.
+ * A command with RAFT_ENTRY_KEYED has the 128-bit digest of a client's key in (session, sequence). keys.h says how long
+ * its reply is kept.
  *
- * The limits (sessions_max, session_bytes_max, idempotency_keys_max, idempotency_bytes_max) are checked before a
- * command is run; at the limit it is refused (OVERLOADED). So the last reply may exceed a limit of bytes by its own
- * size.
+ * The limits are checked before a command is run or a session is opened, so the last reply may exceed a limit of bytes
+ * by its own size. At sessions_max or session_bytes_max the least recently used sessions are evicted, which ends them
+ * as if they had expired. A session that was used within SESSION_IDLE_MS is never evicted, so that too many busy
+ * clients do not evict each other for ever. The new command or session is then refused (OVERLOADED).
  *
- * The replicated part is a state tree {keys = {name -> kept reply}, open = {id -> {active, floor, owner, replies}}},
- * with an incremental hash and canonical bytes. The lists beside it, of what expires next, are rebuilt from it.
+ * The replicated part is a state tree {keys = {position -> block}, open = {id -> {active, floor, owner, rank,
+ * replies}}}, with an incremental hash and canonical bytes. The list of sessions beside it is rebuilt from it.
  */
-#ifndef MOONCLAVE_HOST_REPLICA_SESSIONS_H
-#define MOONCLAVE_HOST_REPLICA_SESSIONS_H
+#ifndef MOONCLAVE_HOST_SESSIONS_SESSIONS_H
+#define MOONCLAVE_HOST_SESSIONS_SESSIONS_H
 
 #include "base/buffer.h"
 #include "base/error.h"
 #include "base/types/settings.h"
+#include "host/sessions/keys.h"
 #include "raft/types.h"
 #include "state/state.h"
 
-/* Counted against the limits of bytes, in addition to the replies' own size. */
+/* Counted against session_bytes_max, in addition to the replies' own size. */
 #define SESSION_COST 256
 #define REPLY_COST   64
-#define KEY_COST     128
 
-#define KEY_NAME_SIZE 24 /* the hash of the key, and its owner */
+#define SESSION_IDLE_MS 1000
 
 struct session {
     uint64_t id; /* 0: a free slot */
     uint64_t owner;
     uint64_t active_ms;
+    uint64_t rank;    /* orders the sessions with the same active_ms */
     uint64_t floor;   /* sequences up to this one are forgotten and never run */
     uint64_t highest; /* the highest sequence run; at least `floor` */
     size_t bytes;
@@ -57,24 +57,16 @@ struct session {
     uint32_t previous, next; /* slot + 1, ordered by last use; `next` also links free slots */
 };
 
-struct key_age {
-    uint8_t name[KEY_NAME_SIZE];
-    uint64_t age_ms; /* sessions->age_ms when the key was stored */
-};
-
 struct sessions {
     struct state *tree;
-    struct state_table *keys, *open;
+    struct state_table *open;
+    struct keys keys;
     uint64_t clock_ms; /* of the last entry */
-    uint64_t age_ms;   /* the clock for the age of keys */
 
     struct session *slots; /* the tag of a session's table is its slot + 1 */
     uint32_t slot_count, free, oldest, newest;
     size_t slot_capacity;
     size_t count, bytes; /* of open sessions */
-
-    struct key_age *key_ages; /* from key_at on, oldest first */
-    size_t key_at, key_count, key_capacity, key_bytes;
 };
 
 void sessions_init(struct sessions *sessions);
