@@ -7,7 +7,7 @@
  *   tree:snapshot() -> snapshot     snapshot:step(work) -> bytes, more    :hash()   :saved()   :finish()
  *   restore() -> restore            restore:feed(bytes)    :finish(hash, tree)    true, or nil and why
  *                                   :free()                what it holds
- *   tree:pack()                     table:release()        drops the reference now; do not use it again
+ *   tree:pack()                     table:release(packs)   drops the reference now, and may pack the record
  *   table:put_record(key, plain)    as put, through state_build_record if it is a record
  *   table:tag(new) -> old           a table that was packed has lost its tag
  *   process_us()                    processor time of this process
@@ -256,7 +256,10 @@ static int table_scan(lua_State *L)
 
 static int table_gc(lua_State *L)
 {
-    state_table_drop(to_table(L, 1));
+    struct state_table *table = to_table(L, 1);
+    bool packs = lua_toboolean(L, 2) && state_table_alive(table);
+    state_table_drop(table);
+    if (packs) state_table_release(table);
     lua_pushnil(L);
     lua_setmetatable(L, 1);
     return 0;

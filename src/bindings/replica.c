@@ -184,7 +184,7 @@ static int apply(lua_State *L)
     struct host *host = replica->host;
     struct raft_entry entry = check_entry(L);
     struct buffer written = {0};
-    const struct state_observer observer = {.wrote = note_write, .context = &written};
+    const struct state_observer observer = {.wrote = note_write, .context = &written, .exact = true};
     if (entry.index != host->apply->applied + 1 || raft_entry_chain(&entry, host->apply->log_chain) != entry.chain)
         host_fail(host, ERROR_CORRUPT,
                   "entry %" PRIu64 " does not continue the state at index %" PRIu64

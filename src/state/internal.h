@@ -257,13 +257,14 @@ struct state_table {
     uint32_t nested; /* how many of the values are tables, packed or not */
     uint32_t references;
     uint32_t tag;
-    uint32_t revision; /* changes with the set of keys */
-    uint32_t passed;   /* the number of the last snapshot that has written it, or began before it joined */
-    uint8_t status;    /* enum table_status */
-    uint8_t depth;     /* in the tree, or before it was taken out */
-    bool object;       /* its kind, whatever keys it has; see state_is_object */
-    bool undecided;    /* see state.h; such a table is never packed */
-    bool is_view;      /* it has its counts of keys, but no array, trees, texts or sum */
+    uint32_t revision;  /* changes with the set of keys */
+    uint32_t passed;    /* the number of the last snapshot that has written it, or began before it joined */
+    uint32_t last_undo; /* the number of its last undo record, from 1; 0: none; or UNDO_PINNED */
+    uint8_t status;     /* enum table_status */
+    uint8_t depth;      /* in the tree, or before it was taken out */
+    bool object;        /* its kind, whatever keys it has; see state_is_object */
+    bool undecided;     /* see state.h; such a table is never packed */
+    bool is_view;       /* it has its counts of keys, but no array, trees, texts or sum */
 };
 
 enum table_kind { KIND_ARRAY, KIND_OBJECT, KIND_UNDECIDED };
@@ -297,6 +298,7 @@ void table_restore_item(struct state_table *table, struct state_item *item, stru
 /* Adds a key after all others. `announced`: the expected number of keys. */
 void table_append(struct state_table *table, struct state_key key, struct state_slot slot, uint32_t announced);
 void table_permute(struct state_table *table, const uint32_t *from, uint32_t count);
+void table_rotate(struct state_table *table, struct state_rotation rotation);
 #define ITEM_BYTES  32 /* counted for each item, besides key and value */
 #define MOVED_BYTES 64 /* counted for each element that had to move */
 /* A visitor may take a table out of a dying one, by setting the slot's type to NIL. */
@@ -316,7 +318,10 @@ struct state_table *view_new(struct packed *packed); /* takes it */
 /* Replaces the packed record that table_find has found by a view. */
 struct state_table *view_open(const struct state_table *parent, struct state_key key, struct state_item *item);
 void view_expand(struct state_table *view);
-struct state_slot view_close(struct state_table *view); /* frees the view, and returns its record */
+struct state_slot view_close(struct state_table *view);    /* frees the view, and returns its record */
+struct packed *view_pack(const struct state_table *table); /* of an ordinary table; null: it is not a record */
+/* Replaces a table of the pack queue by `packed`, and frees it. Returns the item of a string key, or null. */
+struct state_item *view_replace(struct state_table *table, struct packed *packed);
 /* These are called when a table joins or leaves the tree. A string key must be the one in the parent's item. */
 void pack_queue_add(struct state_table *parent, struct state_key key, struct state_table *table);
 void pack_queue_remove(struct state_table *table);
@@ -361,7 +366,38 @@ void snapshot_joins(struct state_snapshot *snapshot, struct state_table *table);
 bool snapshot_keeps(struct state_snapshot *snapshot, const struct state_slot *slot);
 
 /* ---- the tree (state.c) ---- */
-struct undo_record;
+enum record_kind {
+    RECORD_NONE, /* replaced by a later record: see release.c */
+    RECORD_PUT,
+    RECORD_REMOVE,
+    RECORD_PERMUTE,
+    RECORD_ROTATE,
+    RECORD_DECIDE,
+    RECORD_ROOT,
+    RECORD_SYSTEM_ROOT
+};
+
+struct undo_record {
+    uint8_t kind;              /* enum record_kind */
+    bool given : 1;            /* the table in `old` is back in the tree, or owned by another record */
+    bool returned : 1;         /* PUT: of a table that an earlier record owned */
+    bool unfit : 1;            /* PUT: the key's item does not fit the new value */
+    bool of_view : 1;          /* the table was a view until this change, so its `packed` is the old content */
+    uint32_t earlier;          /* the table's last_undo before this record */
+    struct state_table *table; /* ROOT, SYSTEM_ROOT: the previous one */
+    union {
+        struct state_key key;
+        struct state_rotation rotation; /* ROTATE: the inverse */
+        struct {
+            uint32_t *from, count; /* PERMUTE: the inverse */
+        };
+    };
+    struct state_slot old;   /* the replaced or removed value */
+    struct state_item *item; /* without a value. REMOVE of a string: the key's; PUT: the one that refit replaced */
+};
+#define UNDO_PINNED UINT32_MAX /* the undo log refers to the table in more ways than that chain of records */
+
+struct undo_record *undo_add(struct state *state, enum record_kind kind, struct state_table *table);
 
 struct state {
     struct state_table *root, *system_root;
@@ -375,6 +411,7 @@ struct state {
     bool open;
     struct undo_record *undo_log;
     size_t undo_count, undo_capacity;
+    size_t reordered;                      /* the number of the last PERMUTE or ROTATE record; 0: none */
     const struct state_observer *observer; /* null: none */
 };
 

@@ -16,20 +16,6 @@
 
 #define UNDO_RECORDS_KEPT 1024 /* records; a larger undo log is freed when its transaction ends */
 
-enum record_kind { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_DECIDE, RECORD_ROOT, RECORD_SYSTEM_ROOT };
-
-struct undo_record {
-    enum record_kind kind;
-    bool given;                /* the table in `old` is back in the tree, or owned by another record */
-    bool returned;             /* PUT: of a table that an earlier record owned */
-    bool unfit;                /* PUT: the key's item does not fit the new value */
-    struct state_table *table; /* ROOT, SYSTEM_ROOT: the previous one */
-    struct state_key key;
-    struct state_slot old;   /* the replaced or removed value */
-    struct state_item *item; /* without a value. REMOVE of a string: the key's; PUT: the one that refit replaced */
-    uint32_t *from, count;   /* PERMUTE: the inverse */
-};
-
 struct state *state_new(void)
 {
     struct state *state = memory_zero(1, sizeof *state);
@@ -144,11 +130,13 @@ static struct state_item *remove_attached(struct state *state, struct state_tabl
     return item;
 }
 
-static struct undo_record *add_record(struct state *state, enum record_kind kind, struct state_table *table)
+struct undo_record *undo_add(struct state *state, enum record_kind kind, struct state_table *table)
 {
     state->undo_log = memory_grow(state->undo_log, state->undo_count, &state->undo_capacity, sizeof *state->undo_log);
     struct undo_record *record = &state->undo_log[state->undo_count++];
-    *record = (struct undo_record){.kind = kind, .table = table};
+    *record = (struct undo_record){.kind = (uint8_t)kind, .table = table, .earlier = table ? table->last_undo : 0};
+    assert(state->undo_count < UNDO_PINNED);
+    if (table && table->last_undo != UNDO_PINNED) table->last_undo = (uint32_t)state->undo_count;
     return record;
 }
 
@@ -195,7 +183,7 @@ static void decide(struct state *state, struct state_table *table, bool object)
     table->undecided = false;
     table->object = object;
     rehash_kind(state, table, KIND_UNDECIDED);
-    add_record(state, RECORD_DECIDE, table);
+    undo_add(state, RECORD_DECIDE, table);
 }
 
 static void change(struct state *state, struct state_table *table, struct state_key key, struct state_value value)
@@ -210,7 +198,7 @@ static void change(struct state *state, struct state_table *table, struct state_
     if (value.type == STATE_NIL) {
         if (table_find(table, key, &item).type == STATE_NIL) return;
         item = remove_attached(state, table, key, &old);
-        struct undo_record *record = add_record(state, RECORD_REMOVE, table);
+        struct undo_record *record = undo_add(state, RECORD_REMOVE, table);
         record->key = item ? item_key(item) : key;
         record->old = old;
         record->item = item;
@@ -222,12 +210,24 @@ static void change(struct state *state, struct state_table *table, struct state_
     put_attached(state, table, key, slot, &old, &item);
     assert(owner <= state->undo_count);
     if (owner) state->undo_log[owner - 1].given = true;
-    struct undo_record *record = add_record(state, RECORD_PUT, table);
+    if (owner) value.table->last_undo = UNDO_PINNED;
+    struct undo_record *record = undo_add(state, RECORD_PUT, table);
     record->returned = owner > 0;
     record->key = item ? item_key(item) : key;
     record->old = old;
     record->unfit = item && !item_fits(item);
     own(state, &old);
+}
+
+/* Expands a view before a change, and returns whether the table was one. A snapshot saves the whole record, so that it
+ * needs no pointer to the table. */
+static bool prepare_change(struct state *state, struct state_table *table)
+{
+    if (!table->is_view) return false;
+    if (table->status == TABLE_ATTACHED && state->snapshot)
+        snapshot_before(state->snapshot, (struct state_table *)table->parent, table->key);
+    view_expand(table);
+    return true;
 }
 
 INLINE_CALLS
@@ -239,7 +239,7 @@ bool state_put(struct state *state, struct state_table *table, struct state_key 
         assert((value.table->status == TABLE_LOOSE && value.table != table) || returns);
         if (!returns) fix_kind(value.table);
     }
-    if (table->is_view) view_expand(table);
+    const bool was_view = prepare_change(state, table);
     if (table->status < TABLE_ATTACHED) {
         assert(!table->undecided);
         change_loose(table, key, value);
@@ -249,6 +249,8 @@ bool state_put(struct state *state, struct state_table *table, struct state_key 
     if (value.type == STATE_TABLE && table->depth + state_height(value.table) > VALUE_DEPTH_MAX) return false;
     if (table->undecided && value.type != STATE_NIL) decide(state, table, true);
     change(state, table, key, value);
+    if (was_view && table->last_undo > 0 && table->last_undo != UNDO_PINNED)
+        state->undo_log[table->last_undo - 1].of_view = true;
     return true;
 }
 
@@ -285,7 +287,7 @@ bool state_put_root(struct state *state, struct state_table *built)
     if (built->is_view) view_expand(built);
     fix_kind(built);
     if (state->snapshot) snapshot_joins(state->snapshot, built);
-    exchange_root(state, add_record(state, RECORD_ROOT, NULL), built);
+    exchange_root(state, undo_add(state, RECORD_ROOT, NULL), built);
     state->written += table_bytes(built);
     return true;
 }
@@ -294,41 +296,71 @@ void state_put_system_root(struct state *state, struct state_table *built)
 {
     assert(state->open && built->status == TABLE_LOOSE);
     if (state->snapshot) snapshot_joins(state->snapshot, built);
-    exchange_root(state, add_record(state, RECORD_SYSTEM_ROOT, NULL), built);
+    exchange_root(state, undo_add(state, RECORD_SYSTEM_ROOT, NULL), built);
 }
 
-static void permute_attached(struct state *state, struct state_table *table, const uint32_t *from, uint32_t count)
+/* ---- reordering ---- */
+
+/* Permutes range.count elements by `from`, or rotates them if that is null. Returns the weight of what has moved. */
+static uint64_t reorder(struct state *state, struct state_table *table, const uint32_t *from,
+                        struct state_rotation range)
 {
-    for (uint32_t i = 0; i < count; i++) {
-        if (from[i] == i) continue;
-        value_out(state, table, state_key_integer((int64_t)i + 1), &table->array[i], TABLE_ATTACHED);
+    const uint64_t grown = state->grown;
+    uint64_t moved = 0;
+    for (uint32_t i = range.first; i < range.first + range.count; i++) {
+        struct state_key key = state_key_integer((int64_t)i + 1);
+        if (from && from[i] == i) continue;
+        if (state->snapshot) snapshot_before(state->snapshot, table, key);
+        value_out(state, table, key, &table->array[i], TABLE_ATTACHED);
     }
-    table_permute(table, from, count);
-    for (uint32_t i = 0; i < count; i++) {
-        if (from[i] == i) continue;
+    if (from)
+        table_permute(table, from, range.count);
+    else
+        table_rotate(table, range);
+    for (uint32_t i = range.first; i < range.first + range.count; i++) {
+        if (from && from[i] == i) continue;
         value_in(state, table, state_key_integer((int64_t)i + 1), &table->array[i]);
+        if (table->array[i].type == STATE_STRING) moved += table->array[i].text->size;
     }
+    moved += state->grown - grown;
+    state->grown = grown;
+    return moved;
 }
 
-void state_permute(struct state *state, struct state_table *table, const uint32_t *from, uint32_t count)
+static struct undo_record *add_reordering(struct state *state, enum record_kind kind, struct state_table *table)
 {
-    assert(table->status <= TABLE_DELETED && count <= table->length);
-    if (table->is_view) view_expand(table);
+    assert(state->open && table->status <= TABLE_DELETED);
+    const bool was_view = prepare_change(state, table);
+    struct undo_record *record = undo_add(state, kind, table);
+    record->of_view = was_view;
+    state->reordered = state->undo_count;
+    return record;
+}
+
+uint64_t state_permute(struct state *state, struct state_table *table, const uint32_t *from, uint32_t count)
+{
+    assert(count <= table->length);
     if (table->status < TABLE_ATTACHED) {
+        prepare_change(state, table);
         table_permute(table, from, count);
-        return;
+        return 0;
     }
-    assert(state->open);
-    for (uint32_t i = 0; i < count && state->snapshot; i++) {
-        if (from[i] == i) continue;
-        snapshot_before(state->snapshot, table, state_key_integer((int64_t)i + 1));
-    }
-    struct undo_record *record = add_record(state, RECORD_PERMUTE, table);
+    struct undo_record *record = add_reordering(state, RECORD_PERMUTE, table);
     record->count = count;
     record->from = memory_alloc(count * sizeof *record->from);
     for (uint32_t i = 0; i < count; i++) record->from[from[i]] = i;
     state->written += (uint64_t)count * MOVED_BYTES / 4;
-    permute_attached(state, table, from, count);
+    return reorder(state, table, from, (struct state_rotation){.count = count});
+}
+
+uint64_t state_rotate(struct state *state, struct state_table *table, struct state_rotation rotation)
+{
+    assert(table->status >= TABLE_ATTACHED && (uint64_t)rotation.first + rotation.count <= table->length);
+    assert(rotation.by > 0 && rotation.by < rotation.count);
+    add_reordering(state, RECORD_ROTATE, table)->rotation =
+        (struct state_rotation){rotation.first, rotation.count, rotation.count - rotation.by};
+    state->written += ITEM_BYTES;
+    return reorder(state, table, NULL, rotation);
 }
 
 bool state_table_may_return(const struct state_table *table)
@@ -375,15 +407,25 @@ static void undo_remove(struct state *state, const struct undo_record *record)
     value_in(state, table, record->key, &slot);
 }
 
+/* Makes the tables of a record forget the undo log, at the end of the transaction. */
+static void unlink_record(const struct undo_record *record)
+{
+    if (record->table) record->table->last_undo = 0;
+    if (record->given) record->old.table->last_undo = 0;
+}
+
 static void undo(struct state *state, struct undo_record *record)
 {
-    switch (record->kind) {
+    unlink_record(record);
+    switch ((enum record_kind)record->kind) {
+    case RECORD_NONE: break;
     case RECORD_PUT: undo_put(state, record); break;
     case RECORD_REMOVE: undo_remove(state, record); break;
     case RECORD_PERMUTE:
-        permute_attached(state, record->table, record->from, record->count);
+        reorder(state, record->table, record->from, (struct state_rotation){.count = record->count});
         memory_free(record->from);
         break;
+    case RECORD_ROTATE: reorder(state, record->table, NULL, record->rotation); break;
     case RECORD_DECIDE: {
         enum table_kind kind = table_kind(record->table);
         record->table->undecided = record->table->object = true;
@@ -424,7 +466,7 @@ static void release_value(struct state *state, struct state_slot *slot)
 static void end(struct state *state)
 {
     state->open = false;
-    state->undo_count = 0;
+    state->undo_count = state->reordered = 0;
     if (state->undo_capacity > UNDO_RECORDS_KEPT) {
         memory_free(state->undo_log);
         state->undo_log = NULL;
@@ -466,6 +508,7 @@ void state_commit(struct state *state)
         struct undo_record *record = &state->undo_log[i];
         if (record->kind == RECORD_PUT || record->kind == RECORD_REMOVE) fix_kind(record->table);
         if (record->unfit) refit(record);
+        unlink_record(record);
     }
     for (size_t i = 0; i < state->undo_count; i++) {
         struct undo_record *record = &state->undo_log[i];

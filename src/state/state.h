@@ -9,7 +9,7 @@
  * Tables are accessed by pointer. A table exists while it is in the tree or referenced (state_table_take);
  * state_table_alive says whether it is in the tree. A table that a transaction removes from the tree stays complete
  * until the transaction ends, because a rollback may restore it. It can be used as before, and state_put may put it
- * back. Only state_pack invalidates pointers to tables that are in the tree.
+ * back. Only state_pack and state_table_release invalidate pointers to tables that are in the tree.
  *
  * A table has a kind, array or object, which is part of its content: the hash and the msgpack encoding preserve it. An
  * object may have any keys. An array that has other keys than 1..n counts as an object, and if it still has them when
@@ -155,8 +155,14 @@ struct state_table *state_make_table(struct state *state, struct state_table *ta
 /* Turns an undecided table into an array, in a transaction. The table must be, or have been, in the tree. */
 void state_make_array(struct state *state, struct state_table *table);
 bool state_put_root(struct state *state, struct state_table *built); /* takes it; false: too deep, as state_put */
-/* Reorders 1..count (count is at most the length): the element at from[i], counted from 0, moves to i. */
-void state_permute(struct state *state, struct state_table *table, const uint32_t *from, uint32_t count);
+/* These two reorder elements of 1..n, counted from 0. They return the weight of what has moved, which is a measure for
+ * their work; state_grown stays as it is. state_permute moves the element at from[i] to i, for each i below `count`. */
+uint64_t state_permute(struct state *state, struct state_table *table, const uint32_t *from, uint32_t count);
+/* The first `by` of the `count` elements from `first` on move to the end of that range; 0 < by < count. */
+struct state_rotation {
+    uint32_t first, count, by;
+};
+uint64_t state_rotate(struct state *state, struct state_table *table, struct state_rotation rotation);
 
 /* A table's part of state_bytes: without its nested tables in O(1), or with them. It need not be in the tree. */
 uint64_t state_weight(const struct state_table *table);
@@ -181,6 +187,9 @@ struct state_table *state_build_record(struct state_field *fields, unsigned coun
 /* ---- pointers that outlive a call ---- */
 struct state_table *state_table_take(struct state_table *table);
 void state_table_drop(struct state_table *table);
+/* Returns a record that has no references to its compact form at once, also in a transaction. Invalidates the pointer,
+ * and the cursors and strings that were borrowed from this table. Other tables, and some records, stay as they are. */
+void state_table_release(struct state_table *table);
 bool state_table_alive(const struct state_table *table);
 /* Has this transaction removed the table itself from the tree, not only an ancestor? Then it may be put back. */
 bool state_table_may_return(const struct state_table *table);
@@ -230,6 +239,7 @@ void state_put_system_root(struct state *state, struct state_table *built); /* t
 struct state_observer {
     void (*wrote)(void *context, const struct state_table *table, const struct state_key *key);
     void *context;
+    bool exact; /* Otherwise writes to the fields of a record may be reported as one write to the record's own key. */
 };
 void state_observe(const struct state *state, const struct state_observer *observer); /* borrowed; null: none */
 uint64_t state_table_path(const struct state_table *table); /* the path hash of a table in the tree */

@@ -286,6 +286,23 @@ void table_permute(struct state_table *table, const uint32_t *from, uint32_t cou
     memory_free(before);
 }
 
+static void reverse(struct state_slot *slots, uint32_t count)
+{
+    for (uint32_t i = 0; i < count / 2; i++) {
+        struct state_slot slot = slots[i];
+        slots[i] = slots[count - 1 - i];
+        slots[count - 1 - i] = slot;
+    }
+}
+
+void table_rotate(struct state_table *table, struct state_rotation rotation)
+{
+    struct state_slot *slots = table->array + rotation.first;
+    reverse(slots, rotation.by);
+    reverse(slots + rotation.by, rotation.count - rotation.by);
+    reverse(slots, rotation.count);
+}
+
 static void visit_bytes(struct state_key key, struct state_slot *slot, void *context)
 {
     uint64_t *bytes = context;

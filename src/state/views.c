@@ -6,6 +6,7 @@
  *   expanded  an ordinary table. A view is expanded before its first change.
  *
  * Each table of the tree that may be a record is in the pack queue, with its parent and key. state_pack empties it.
+ * release.c packs a single table earlier.
  */
 #include "state/internal.h"
 
@@ -14,7 +15,8 @@
 struct pack_entry {
     struct pack_entry *next, **link;
     struct state_table *table, *parent;
-    struct state_key key; /* a string is borrowed from the parent's item */
+    struct state_key key;    /* a string is borrowed from the parent's item */
+    struct state_item *item; /* that item, or null if it is not known */
     bool waiting;
 };
 
@@ -90,6 +92,7 @@ struct state_table *view_open(const struct state_table *of, struct state_key key
     if (view->status != TABLE_ATTACHED) return view;
     view->path = path_of(parent, key);
     pack_queue_add(parent, view->key, view);
+    if (key.is_string && view->pack_entry) view->pack_entry->item = item;
     return view;
 }
 
@@ -121,37 +124,48 @@ static void visit_field(struct state_key key, struct state_slot *slot, void *con
     *(*next)++ = (struct state_field){key, slot_value(slot)};
 }
 
-/* Returns the packed record, and frees the table; or the table, if it has to stay one. */
-static struct state_slot pack_table(struct state_table *table)
+struct packed *view_pack(const struct state_table *table)
 {
-    const struct state_slot same = {.type = STATE_TABLE, .table = table};
-    if (table->references > 0) return same;
-    if (table->is_view) return view_close(table);
-    packed_free(table->packed);
-    table->packed = NULL;
-    if (!may_be_record(table) || table->undecided) return same;
+    if (!may_be_record(table) || table->undecided) return NULL;
     struct state_field fields[STATE_FIELDS_MAX], *next = fields;
     table_each(table, visit_field, &next);
-    struct packed *packed = packed_new(fields, table->count, state_is_object(table));
-    if (!packed) return same;
+    return packed_new(fields, table->count, state_is_object(table));
+}
+
+/* Returns the item that holds a table of the queue, or null in the run. */
+static struct state_item *item_of(const struct pack_entry *entry)
+{
+    struct state_item *item = entry->item;
+    struct state_slot there = item ? item_slot(item) : table_find(entry->parent, entry->key, &item);
+    assert(there.type == STATE_TABLE && there.table == entry->table);
+    return item;
+}
+
+struct state_item *view_replace(struct state_table *table, struct packed *packed)
+{
+    const struct pack_entry entry = *table->pack_entry;
+    struct state_item *item = item_of(&entry);
+    if (table->packed == packed) table->packed = NULL;
     table_free(table);
-    return (struct state_slot){.type = SLOT_PACKED, .packed = packed};
+    table_set(entry.parent, entry.key, item, (struct state_slot){.type = SLOT_PACKED, .packed = packed});
+    return entry.key.is_string ? item : NULL;
 }
 
 static void pack(struct state *state, struct pack_entry *entry)
 {
     struct state_table *table = entry->table, *parent = entry->parent;
-    struct state_key key = entry->key;
     if (state->snapshot && snapshot_refers(state->snapshot, table)) {
         delist(entry);
         enlist(entry, true);
         return;
     }
-    pack_queue_remove(table);
-    struct state_item *item;
-    struct state_slot there = table_find(parent, key, &item);
-    assert(there.type == STATE_TABLE && there.table == table);
-    table_set(parent, key, item, pack_table(there.table));
+    struct packed *packed = table->references > 0 ? NULL : table->is_view ? table->packed : view_pack(table);
+    struct state_item *item = packed ? view_replace(table, packed) : item_of(entry);
+    if (!packed) pack_queue_remove(table);
+    if (!packed && table->references == 0) {
+        packed_free(table->packed);
+        table->packed = NULL;
+    }
     if (item && !item_fits(item)) item_free(table_refit(parent, item));
 }
 

@@ -196,17 +196,46 @@ void expiry_copy_to(lua_State *L, const struct state_table *table)
     write_carried_charged(L, NULL, 0);
 }
 
-void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count)
+bool expiry_is_within(struct fsm *fsm, const struct state_table *table)
+{
+    if (!expiry_exists(fsm)) return false;
+    const struct slice path = find_path(fsm, table, NULL);
+    struct state_key own = state_key_string(path), key;
+    struct state_value time;
+    const struct state_table *expiries = expiries_of(fsm, path);
+    return expiries && tree_next(expiries, (struct state_range){.prefix = path}, &own, &key, &time);
+}
+
+/* The new positions of the list's first `count` elements are in the userdata on top, which is popped. */
+static void move_with_elements(lua_State *L, const struct state_table *table, uint32_t count)
 {
     struct fsm *fsm = fsm_of(L);
-    if (!expiry_exists(fsm)) return;
-    uint32_t *positions = lua_newuserdatauv(L, count * sizeof *positions, 0);
-    for (uint32_t i = 0; i < count; i++) positions[from[i]] = i + 1;
     find_path(fsm, table, NULL);
     buffer_clear(&fsm->carried);
     take_below(fsm);
-    write_carried_charged(L, positions, count);
+    write_carried_charged(L, lua_touserdata(L, -1), count);
     lua_pop(L, 1);
+}
+
+void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count)
+{
+    if (!expiry_is_within(fsm_of(L), table)) return;
+    uint32_t *positions = lua_newuserdatauv(L, count * sizeof *positions, 0);
+    for (uint32_t i = 0; i < count; i++) positions[from[i]] = i + 1;
+    move_with_elements(L, table, count);
+}
+
+void expiry_rotate(lua_State *L, const struct state_table *table, struct state_rotation rotation)
+{
+    if (!expiry_is_within(fsm_of(L), table)) return;
+    const uint32_t first = rotation.first, end = first + rotation.count;
+    budget_charge(L, first);
+    uint32_t *positions = lua_newuserdatauv(L, end * sizeof *positions, 0);
+    for (uint32_t i = 0; i < end; i++)
+        positions[i] = 1 + (i < first                 ? i
+                            : i < first + rotation.by ? i + rotation.count - rotation.by
+                                                      : i - rotation.by);
+    move_with_elements(L, table, end);
 }
 
 /* An expiry ends with its key, so the key exists. */

@@ -26,6 +26,13 @@ void fsm_check_unpacked(lua_State *L, struct slice bytes)
     }
 }
 
+/* Is the table a link, or may it have links in it? */
+static bool leads_to_links(lua_State *L, const struct state_table *table)
+{
+    const struct fsm_handle *handle = fsm_handle_of(fsm_of(L), table);
+    return handle && (handle->target || handle->has_links);
+}
+
 /* ---- refused values ---- */
 
 struct price {
@@ -60,7 +67,7 @@ static void price_handle(struct price *price, int at, int depth)
     while (price->steps <= price->steps_max && state_scan_next(&cursor, &key, &value)) {
         price->steps += FSM_ITEM_STEPS;
         if (value.type != STATE_TABLE) continue;
-        if (!fsm_handle_of(fsm_of(L), value.table)) {
+        if (!leads_to_links(L, value.table)) {
             price_stored(price, value.table);
             continue;
         }
@@ -151,7 +158,7 @@ static struct extent measure_handle(lua_State *L, int at, int known, int depth)
     struct state_value value;
     for (state_scan(&cursor, table, NULL); state_scan_next(&cursor, &key, &value);) {
         if (value.type != STATE_TABLE) continue;
-        if (!fsm_handle_of(fsm_of(L), value.table)) {
+        if (!leads_to_links(L, value.table)) {
             add(&extent, measure_stored(value.table), !key.is_string);
             continue;
         }
@@ -162,13 +169,19 @@ static struct extent measure_handle(lua_State *L, int at, int known, int depth)
     return extent;
 }
 
+/* Lua may collect a handle during the walk and use its address again. Its table stays, because no sweep happens. */
+static const void *identity_of(lua_State *L, int at)
+{
+    return sandbox_is_handle(L, at) ? fsm_table_of(L, at) : lua_topointer(L, at);
+}
+
 static struct extent recall(lua_State *L, int at, int known)
 {
     if (lua_isnil(L, known)) {
         lua_newtable(L);
         lua_replace(L, known);
     }
-    lua_rawgetp(L, known, lua_topointer(L, at));
+    lua_rawgetp(L, known, identity_of(L, at));
     uint64_t packed = (uint64_t)lua_tointeger(L, -1);
     lua_pop(L, 1);
     return (struct extent){packed / HEIGHTS, (int)(packed % HEIGHTS)};
@@ -188,7 +201,7 @@ static struct extent measure(lua_State *L, int at, int known, int depth)
     }
     if (depth > 0) {
         lua_pushinteger(L, (lua_Integer)(extent.bytes * HEIGHTS + (uint64_t)extent.height));
-        lua_rawsetp(L, known, lua_topointer(L, at));
+        lua_rawsetp(L, known, identity_of(L, at));
     }
     return extent;
 }

@@ -7,7 +7,12 @@
  * table of the state.
  *
  * Handles are numbered from 1. The number is stored in the Lua value, and as the tag of the table. The anchors, a Lua
- * table, map the number back to the Lua value.
+ * table with weak values, map the number back to the Lua value.
+ *
+ * When Lua has collected that value, no script can tell the handle from a new one. So a sweep ends such handles, packs
+ * their records, and frees their numbers. When that happens differs between nodes, so nothing that a script can observe
+ * may depend on numbers, or on whether a table has a handle. A handle that holds more than its table is kept until the
+ * command ends, and counts as memory so long. Only its Lua value is made again.
  */
 #include "script/fsm/internal.h"
 
@@ -15,7 +20,17 @@
 #include "script/sandbox/write_guards/census.h"
 #include "script/tree.h"
 
-#define ANCHORS_KEPT 64 /* After a command with more handles, the anchors are not kept for reuse. */
+#define ANCHORS_KEPT 64  /* After a command with more handles, the anchors are not kept for reuse. */
+#define SWEEP_MIN    512 /* Fewer handles are not worth a sweep. */
+
+static void push_new_anchors(lua_State *L)
+{
+    lua_newtable(L);
+    lua_createtable(L, 0, 1);
+    lua_pushliteral(L, "v");
+    lua_setfield(L, -2, "__mode");
+    lua_setmetatable(L, -2);
+}
 
 void fsm_handles_open(struct fsm *fsm)
 {
@@ -33,7 +48,7 @@ void fsm_handles_open(struct fsm *fsm)
     lua_pushboolean(L, false);
     lua_setfield(L, -2, "__metatable");
     fsm->handle_metatable = luaL_ref(L, LUA_REGISTRYINDEX);
-    lua_newtable(L);
+    push_new_anchors(L);
     fsm->handle_anchors = luaL_ref(L, LUA_REGISTRYINDEX);
 }
 
@@ -62,14 +77,70 @@ struct state_table *fsm_follow_link(const struct fsm *fsm, struct state_table *t
 
 /* ---- making handles ---- */
 
-struct fsm_handle *fsm_add_handle(struct fsm *fsm, struct state_table *table)
+static struct fsm_handle *add_handle(struct fsm *fsm, struct state_table *table)
 {
-    fsm->handles = memory_grow(fsm->handles, fsm->handle_count, &fsm->handle_capacity, sizeof *fsm->handles);
-    struct fsm_handle *handle = &fsm->handles[fsm->handle_count++];
-    *handle = (struct fsm_handle){.table = state_table_take(table)};
-    state_table_set_tag(table, fsm->handle_count);
-    budget_retain(fsm->L, CENSUS_HANDLE);
+    uint32_t number = fsm->free_handle;
+    if (number > 0) {
+        fsm->free_handle = fsm->handles[number - 1].next;
+    } else {
+        fsm->handles = memory_grow(fsm->handles, fsm->handle_count, &fsm->handle_capacity, sizeof *fsm->handles);
+        number = ++fsm->handle_count;
+    }
+    fsm->handles[number - 1] = (struct fsm_handle){.table = state_table_take(table)};
+    state_table_set_tag(table, number);
+    return &fsm->handles[number - 1];
+}
+
+struct fsm_handle *fsm_keep_handle(struct fsm *fsm, struct state_table *table)
+{
+    struct fsm_handle *handle = fsm_handle_of(fsm, table);
+    if (!handle) handle = add_handle(fsm, table);
+    if (!handle->is_kept) budget_retain(fsm->L, CENSUS_KEPT_HANDLE);
+    handle->is_kept = true;
     return handle;
+}
+
+/* Ends the handles whose Lua values were collected. The anchors are on top of the stack. If few numbers become free,
+ * their count may grow by a half before the next sweep, so that each new handle pays for a few looks. */
+static void sweep(struct fsm *fsm)
+{
+    uint32_t ended = 0;
+    for (uint32_t number = fsm->handle_count; number > 0; number--) {
+        struct fsm_handle *handle = &fsm->handles[number - 1];
+        if (handle->is_kept) continue;
+        bool is_used = lua_rawgeti(fsm->L, -1, number) != LUA_TNIL;
+        lua_pop(fsm->L, 1);
+        if (is_used) continue;
+        state_table_drop(handle->table);
+        state_table_release(handle->table);
+        *handle = (struct fsm_handle){.next = fsm->free_handle};
+        fsm->free_handle = number;
+        ended++;
+    }
+    fsm->sweep_at = fsm->handle_count + (ended < fsm->handle_count / 4 ? fsm->handle_count / 2 : 0);
+}
+
+static void mark_as_handle(const struct fsm *fsm, int at, uint32_t number)
+{
+    lua_State *L = fsm->L;
+    lua_pushinteger(L, number);
+    lua_rawsetp(L, at, &sandbox_handle_key);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_metatable);
+    lua_setmetatable(L, at);
+}
+
+/* Pushes a Lua value for the handle. An adopted table stays a Lua table, because steps differ between the two types. */
+static void push_new_value(const struct fsm *fsm, uint32_t number)
+{
+    lua_State *L = fsm->L;
+    if (fsm->handles[number - 1].is_adopted) {
+        lua_createtable(L, 0, 1);
+        mark_as_handle(fsm, lua_gettop(L), number);
+        return;
+    }
+    *(uint32_t *)lua_newuserdatauv(L, sizeof number, 0) = number;
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_metatable);
+    lua_setmetatable(L, -2);
 }
 
 /* The userdata of an earlier command is used again, because no script can have kept it (frozen.c). */
@@ -77,14 +148,15 @@ void fsm_push_table(struct fsm *fsm, struct state_table *table)
 {
     lua_State *L = fsm->L;
     const struct fsm_handle *handle = fsm_handle_of(fsm, table);
-    if (!handle) handle = fsm_add_handle(fsm, table);
-    uint32_t number = state_table_tag(handle->target ? handle->target : table);
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
+    if (!handle) {
+        if (fsm->handle_count >= SWEEP_MIN && fsm->handle_count >= fsm->sweep_at && fsm->free_handle == 0) sweep(fsm);
+        handle = add_handle(fsm, table);
+    }
+    uint32_t number = state_table_tag(handle->target ? handle->target : table);
     if (lua_rawgeti(L, -1, number) == LUA_TNIL) {
         lua_pop(L, 1);
-        *(uint32_t *)lua_newuserdatauv(L, sizeof number, 0) = number;
-        lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_metatable);
-        lua_setmetatable(L, -2);
+        push_new_value(fsm, number);
         lua_pushvalue(L, -1);
         lua_rawseti(L, -3, number);
     }
@@ -117,23 +189,19 @@ void fsm_adopt(lua_State *L, int at, struct state_table *copy)
         fsm_add_link(fsm, copy, fsm_check_handle(L, at)->table);
         return;
     }
-    fsm_add_handle(fsm, copy);
-    const uint32_t number = fsm->handle_count;
+    fsm_keep_handle(fsm, copy)->is_adopted = true;
+    const uint32_t number = state_table_tag(copy);
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
     lua_pushvalue(L, at);
     lua_rawseti(L, -2, number);
     lua_pop(L, 1);
-    fsm->handles[number - 1].is_adopted = true;
     if (frozen_has(L, lua_topointer(L, at))) return;
     if (state_height(copy) > 1) adopt_nested(L, at, copy);
     for (lua_pushnil(L); lua_next(L, at); lua_rawset(L, at)) {
         lua_copy(L, -2, -1);
         lua_pushnil(L);
     }
-    lua_pushinteger(L, number);
-    lua_rawsetp(L, at, &sandbox_handle_key);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_metatable);
-    lua_setmetatable(L, at);
+    mark_as_handle(fsm, at, number);
 }
 
 /* ---- the end of a command ---- */
@@ -143,14 +211,16 @@ static void drop_anchor(const struct fsm *fsm, uint32_t number)
 {
     lua_State *L = fsm->L;
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
-    lua_pushnil(L);
-    lua_rawseti(L, -2, number);
-    lua_pop(L, 1);
+    if (lua_rawgeti(L, -1, number) != LUA_TNIL) {
+        lua_pushnil(L);
+        lua_rawseti(L, -3, number);
+    }
+    lua_pop(L, 2);
 }
 
 static int drop_anchors(lua_State *L)
 {
-    lua_newtable(L);
+    push_new_anchors(L);
     lua_rawseti(L, LUA_REGISTRYINDEX, fsm_of(L)->handle_anchors);
     return 0;
 }
@@ -159,13 +229,18 @@ void fsm_end_handles(struct fsm *fsm)
 {
     for (uint32_t i = 0; i < fsm->handle_count; i++) {
         if (fsm->handles[i].is_adopted) drop_anchor(fsm, i + 1);
-        state_table_drop(fsm->handles[i].table);
+        if (fsm->handles[i].table) state_table_drop(fsm->handles[i].table);
     }
     if (fsm->handle_count > ANCHORS_KEPT) {
         lua_pushcfunction(fsm->L, drop_anchors);
         if (lua_pcall(fsm->L, 0, 0, 0) != LUA_OK) lua_pop(fsm->L, 1);
     }
-    fsm->handle_count = 0;
+    if (fsm->handle_count > SWEEP_MIN) {
+        memory_free(fsm->handles);
+        fsm->handles = NULL;
+        fsm->handle_capacity = 0;
+    }
+    fsm->handle_count = fsm->free_handle = fsm->first_link = fsm->last_link = fsm->sweep_at = 0;
     if (fsm->detached) state_discard(fsm->detached);
     fsm->detached = NULL;
 }

@@ -10,13 +10,15 @@
 enum fsm_mode { FSM_IDLE, FSM_LOADING, FSM_COMMAND, FSM_QUERY };
 
 /* What the running command knows about a table of the state. It holds a reference to the table. A pointer to this
- * struct is valid until the next handle is made. */
+ * struct is valid until the next handle is made. The handle may end when no Lua value refers to it (handles.c). */
 struct fsm_handle {
-    struct state_table *table;
+    struct state_table *table;  /* null: the number is free */
     struct state_table *target; /* If not null, `table` is the placeholder of a link to this table. */
     bool has_links;             /* The table may have links in it, at any depth. */
     bool is_adopted;            /* the handle is a Lua table, not a userdata */
-    bool was_measured;          /* The script has asked for its length. */
+    bool was_measured;          /* The script has asked for its length while it was undecided. */
+    bool is_kept;               /* The handle lasts until the command ends. */
+    uint32_t next;              /* The number of the next link, or of the next free handle; 0: none. */
 };
 
 struct fsm {
@@ -49,12 +51,14 @@ struct fsm {
     struct fsm_handle *handles;
     uint32_t handle_count;
     size_t handle_capacity;
-    uint64_t timer, due_ms;       /* The id and the due time of the timer whose command runs; id 0: none. */
-    struct buffer fired;          /* The stored bytes of that timer. */
-    uint64_t reads;               /* The values that were read from the state since the last batch began. */
-    uint64_t overdraft_percent;   /* What the running command has given to ctx.overdraw, or 0. */
-    bool saw_time;                /* ctx.time was read since the last query began */
-    struct buffer path, carried;  /* Temporary buffers of expiry.c. */
+    uint32_t free_handle, first_link, last_link; /* The numbers of handles; 0: none. */
+    uint32_t sweep_at;           /* From this handle_count on, unused handles are ended before a new number is taken. */
+    uint64_t timer, due_ms;      /* The id and the due time of the timer whose command runs; id 0: none. */
+    struct buffer fired;         /* The stored bytes of that timer. */
+    uint64_t reads;              /* The values that were read from the state since the last batch began. */
+    uint64_t overdraft_percent;  /* What the running command has given to ctx.overdraw, or 0. */
+    bool saw_time;               /* ctx.time was read since the last query began */
+    struct buffer path, carried; /* Temporary buffers of expiry.c. */
     struct state_table *detached; /* The expiries of tables that are outside the tree, or null. */
     /* References in the registry; 0: none. */
     int handle_anchors, handle_metatable, context, commands, queries, migrate, modules;
@@ -149,7 +153,9 @@ struct fsm_handle *fsm_check_handle(lua_State *L, int at); /* Raises if the valu
 struct fsm_handle *fsm_handle_of(const struct fsm *fsm, const struct state_table *table);
 /* Returns the target if the table is the placeholder of a link, and otherwise the table itself. */
 struct state_table *fsm_follow_link(const struct fsm *fsm, struct state_table *table);
-struct fsm_handle *fsm_add_handle(struct fsm *fsm, struct state_table *table); /* The table must not have one yet. */
+/* Returns the table's handle, which is made if necessary, and keeps it until the command ends. */
+struct fsm_handle *fsm_keep_handle(struct fsm *fsm, struct state_table *table);
+/* Pushes the table's handle. This may end other handles, and so invalidate pointers to records that have none. */
 void fsm_push_table(struct fsm *fsm, struct state_table *table);
 /* Makes the Lua table at `at`, and every table within it, the handle of its copy. `copy` is what fsm_build has made of
  * it, after it was put into the state. Where a table is a handle already, its copy becomes a link. */
@@ -220,6 +226,8 @@ void expiry_copy_from(struct fsm *fsm, const struct state_table *table);
 void expiry_copy_to(lua_State *L, const struct state_table *table);
 /* Moves the expiries of a list with its elements. `from` lists their old positions, from 0. Raises. */
 void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count);
+void expiry_rotate(lua_State *L, const struct state_table *table, struct state_rotation rotation); /* The same. */
+bool expiry_is_within(struct fsm *fsm, const struct state_table *table); /* Does any key expire, at any depth? */
 void expiry_fire(struct fsm *fsm, struct slice path); /* Removes an expired key. A transaction must be open. */
 
 /* ---- environment.c ---- */

@@ -12,18 +12,18 @@
 
 #include "script/values.h"
 
-#include <assert.h>
-
 static bool resolve_within(lua_State *L, struct fsm_handle *handle, unsigned depth);
 
-/* All tables around the placeholder have handles, because the script has reached it through them. */
 void fsm_add_link(struct fsm *fsm, struct state_table *placeholder, struct state_table *target)
 {
     struct state_key key;
-    fsm_add_handle(fsm, placeholder)->target = target;
+    fsm_keep_handle(fsm, target);
+    fsm_keep_handle(fsm, placeholder)->target = target;
+    uint32_t number = state_table_tag(placeholder);
+    *(fsm->last_link > 0 ? &fsm->handles[fsm->last_link - 1].next : &fsm->first_link) = number;
+    fsm->last_link = number;
     for (const struct state_table *table = placeholder; (table = state_parent(table, &key));) {
-        struct fsm_handle *handle = fsm_handle_of(fsm, table);
-        assert(handle);
+        struct fsm_handle *handle = fsm_keep_handle(fsm, (struct state_table *)table);
         if (handle->has_links) break;
         handle->has_links = true;
     }
@@ -88,16 +88,16 @@ static void push_path(lua_State *L, const struct state_table *table)
 void fsm_resolve_links(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    if (!fsm_handle_of(fsm, state_root(fsm->state))->has_links) return;
-    for (uint32_t i = 0; i < fsm->handle_count; i++) {
-        const struct fsm_handle *link = &fsm->handles[i];
-        if (!link->target || !state_table_alive(link->table) || resolve(L, link, 1)) continue;
+    if (fsm->first_link == 0) return;
+    for (uint32_t number = fsm->first_link; number > 0; number = fsm->handles[number - 1].next) {
+        const struct fsm_handle *link = &fsm->handles[number - 1];
+        if (!state_table_alive(link->table) || resolve(L, link, 1)) continue;
         push_path(L, link->table);
         luaL_error(L, "%s: the table is nested too deep, or within itself: assign copy(t) instead",
                    lua_tostring(L, -1));
     }
     for (uint32_t i = 0; i < fsm->handle_count; i++) {
-        if (state_table_alive(fsm->handles[i].table)) fsm->handles[i].has_links = false;
+        if (fsm->handles[i].has_links && state_table_alive(fsm->handles[i].table)) fsm->handles[i].has_links = false;
     }
 }
 
@@ -114,7 +114,6 @@ void fsm_replace_root(lua_State *L, int at)
     state_put_root(fsm->state, root);
     fsm_charge_written(L, before);
     if (source) {
-        fsm_add_handle(fsm, root);
         expiry_copy_from(fsm, source);
         expiry_copy_to(L, root);
     } else {

@@ -11,6 +11,10 @@
 #include "script/values.h"
 #include "state/readers.h"
 
+#define MOVED_PER_STEP \
+    128 /* Moving elements costs a step for so many bytes of their weight, which are hashed again. \
+         */
+
 struct state_table *fsm_table_of(lua_State *L, int at)
 {
     return fsm_check_handle(L, at)->table;
@@ -65,10 +69,12 @@ static void copy_out(lua_State *L, struct state_table *table, int depth)
     while (state_scan_next(&cursor, &key, &value)) {
         budget_charge(L, 4);
         tree_push_key(L, key);
-        if (value.type == STATE_TABLE)
+        if (value.type == STATE_TABLE) {
             copy_out(L, fsm_follow_link(fsm_of(L), value.table), depth + 1);
-        else
+            state_table_release(value.table);
+        } else {
             push_value(fsm_of(L), value);
+        }
         lua_rawset(L, -3);
     }
 }
@@ -161,10 +167,10 @@ int fsm_handle_newindex(lua_State *L)
 
 static lua_Integer handle_length(lua_State *L, int at)
 {
-    struct fsm_handle *handle = fsm_check_handle(L, at);
-    if (state_reading) state_read_range(handle->table, NULL);
-    handle->was_measured = true;
-    return state_length(handle->table);
+    struct fsm *fsm = fsm_of(L);
+    struct state_table *table = fsm_check_table(L, at);
+    if (state_is_undecided(table) && fsm->mode != FSM_QUERY) fsm_keep_handle(fsm, table)->was_measured = true;
+    return state_length(table);
 }
 
 int fsm_handle_length(lua_State *L)
@@ -272,25 +278,17 @@ const struct ranges_host fsm_ranges = {
 
 /* ---- the table library on the list at 1. Elements are moved, so nested tables keep their identity. ---- */
 
-/* Moves the element `from` of a list of the state to `to`; both count from 1. */
-static void rotate(lua_State *L, struct state_table *table, lua_Integer from, lua_Integer to)
+/* Of the `count` elements from the position `first` on, moves the first `by` to the end. */
+static void rotate(lua_State *L, struct state_table *table, lua_Integer first, lua_Integer count, lua_Integer by)
 {
-    if (from == to) return;
-    uint32_t count = (uint32_t)(from > to ? from : to);
-    budget_charge(L, count);
-    uint32_t *order = lua_newuserdatauv(L, count * sizeof *order, 0);
-    for (uint32_t i = 0; i < count; i++) order[i] = i;
-    if (from > to) {
-        for (uint32_t i = count - 1; i >= (uint32_t)to; i--) order[i] = i - 1;
-    } else {
-        for (uint32_t i = (uint32_t)from - 1; i + 1 < count; i++) order[i] = i + 1;
-    }
-    order[to - 1] = (uint32_t)from - 1;
-    uint64_t before = state_written(fsm_of(L)->state);
-    state_permute(fsm_of(L)->state, table, order, count);
-    budget_charge_bytes(L, state_written(fsm_of(L)->state) - before);
-    expiry_permute(L, table, order, count);
-    lua_pop(L, 1);
+    if (count < 2) return;
+    struct state *state = fsm_of(L)->state;
+    const struct state_rotation rotation = {(uint32_t)first - 1, (uint32_t)count, (uint32_t)by};
+    uint64_t before = state_written(state);
+    budget_charge(L, 2 * (uint64_t)count);
+    budget_charge(L, state_rotate(state, table, rotation) / MOVED_PER_STEP);
+    fsm_charge_written(L, before);
+    expiry_rotate(L, table, rotation);
 }
 
 /* The new element is on top. For nil, a placeholder moves to the position and is deleted there. */
@@ -300,7 +298,7 @@ static void insert_element(lua_State *L, lua_Integer length, lua_Integer at)
     bool hole = lua_isnil(L, -1);
     if (hole) lua_pushboolean(L, false);
     fsm_assign(L, table, state_key_integer(length + 1), lua_gettop(L));
-    rotate(L, table, length + 1, at);
+    rotate(L, table, at, length + 2 - at, length + 1 - at);
     if (hole) fsm_delete(L, table, state_key_integer(at));
 }
 
@@ -311,7 +309,7 @@ static int remove_element(lua_State *L, lua_Integer length, lua_Integer at)
     push_value(fsm_of(L), value);
     if (value.type == STATE_NIL) return 1;
     if (at <= length) {
-        rotate(L, table, at, length);
+        rotate(L, table, at, length + 1 - at, 1);
         at = length;
     }
     fsm_delete(L, table, state_key_integer(at));
@@ -324,8 +322,26 @@ static void permute_elements(lua_State *L, const uint32_t *order, uint32_t count
     struct state_table *table = fsm_check_writable(L, 1);
     if (!order) return;
     if (state_length(table) != count) luaL_error(L, "the list changed while it was sorted");
-    state_permute(fsm_of(L)->state, table, order, count);
+    budget_charge(L, state_permute(fsm_of(L)->state, table, order, count) / MOVED_PER_STEP);
+    fsm_charge_written(L, state_written(fsm_of(L)->state));
     expiry_permute(L, table, order, count);
+}
+
+/* A rotation moves the elements. The places that it has filled with overwritten elements get their own values back.
+ * Expiries would move with the elements, which they do not in an assignment, so a list with expiries is left alone. */
+static bool shift_elements(lua_State *L, lua_Integer first, lua_Integer count, lua_Integer to)
+{
+    struct state_table *table = fsm_check_writable(L, 1);
+    lua_Integer low = first < to ? first : to, high = first < to ? to : first, distance = high - low;
+    if (distance == 0 || distance >= count || expiry_is_within(fsm_of(L), table)) return false;
+    rotate(L, table, low, count + distance, to < first ? distance : count);
+    for (lua_Integer i = 0; i < distance; i++) {
+        lua_Integer at = to < first ? to + count + i : first + i;
+        budget_charge(L, 2);
+        lua_geti(L, 1, at + to - first);
+        lua_seti(L, 1, at);
+    }
+    return true;
 }
 
 const struct sandbox_handles fsm_handle_operations = {
@@ -337,5 +353,6 @@ const struct sandbox_handles fsm_handle_operations = {
     .insert = insert_element,
     .remove = remove_element,
     .permute = permute_elements,
+    .shift = shift_elements,
     .is_lua51_table = lua51_is_table,
 };

@@ -18,6 +18,8 @@ struct sandbox_handles {
     void (*insert)(lua_State *L, lua_Integer length, lua_Integer position);
     int (*remove)(lua_State *L, lua_Integer length, lua_Integer position); /* Pushes the element, and returns 1. */
     void (*permute)(lua_State *L, const uint32_t *order, uint32_t count);  /* `order` lists old positions, from 0. */
+    /* Does table.move within the list's 1..n and returns true, or does nothing and returns false. */
+    bool (*shift)(lua_State *L, lua_Integer first, lua_Integer count, lua_Integer to);
     bool (*is_lua51_table)(lua_State *L, int at); /* Has a script in Lua 5.1 made this table? */
 };
 

@@ -188,14 +188,19 @@ static int table_move(lua_State *L)
 {
     lua_Integer first = luaL_checkinteger(L, 2), last = luaL_checkinteger(L, 3), to = luaL_checkinteger(L, 4);
     int target = lua_isnoneornil(L, 5) ? 1 : 5;
-    check_list(L, 1);
+    lua_Integer length = check_list(L, 1);
     check_list(L, target);
     if (last >= first) {
         luaL_argcheck(L, first > 0 || last < LUA_MAXINTEGER + first, 3, "too many elements to move");
         lua_Integer count = last - first + 1;
         luaL_argcheck(L, to <= LUA_MAXINTEGER - count + 1, 4, "destination wrap around");
         bool backward = to > first && to <= last && lua_compare(L, 1, target, LUA_OPEQ);
+        /* What lands within a list of the state is shifted at once, after the elements that make the list longer. */
+        bool may_shift =
+            sandbox_is_handle(L, 1) && lua_rawequal(L, 1, target) && first >= 1 && to >= 1 && last <= length;
+        lua_Integer within = !may_shift ? 0 : to + count - 1 <= length ? count : backward ? length + 1 - to : 0;
         for (lua_Integer i = 0; i < count; i++) {
+            if (count - i == within && budget_of(L)->handles->shift(L, first, within, to)) break;
             lua_Integer at = backward ? count - 1 - i : i;
             budget_charge(L, 2);
             lua_geti(L, 1, first + at);

@@ -60,14 +60,16 @@ static bool is_new(struct census *census, const void *address)
     return true;
 }
 
-/* Pops a value and counts it. A small userdata is a handle, which the budget has counted already. */
+/* Pops a value and counts it. A small userdata is a handle. */
 static void reach(struct census *census)
 {
     lua_State *L = census->L;
     int type = lua_type(L, -1);
     bool counts = type == LUA_TSTRING || type == LUA_TTABLE || type == LUA_TFUNCTION;
-    bool is_cursor = type == LUA_TUSERDATA && census_bytes_bound(lua_rawlen(L, -1)) >= CENSUS_ITERATOR;
-    if (is_cursor && is_new(census, lua_topointer(L, -1))) census->bytes += CENSUS_ITERATOR;
+    size_t size = type == LUA_TUSERDATA ? lua_rawlen(L, -1) : 0;
+    bool is_handle = size == sizeof(uint32_t), is_cursor = census_bytes_bound(size) >= CENSUS_ITERATOR;
+    if ((is_handle || is_cursor) && is_new(census, lua_topointer(L, -1)))
+        census->bytes += is_handle ? CENSUS_HANDLE : CENSUS_ITERATOR;
     if (counts && is_new(census, lua_topointer(L, -1))) {
         if (type == LUA_TSTRING) {
             census->bytes += CENSUS_STRING + lua_rawlen(L, -1);

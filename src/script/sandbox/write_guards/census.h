@@ -26,10 +26,11 @@ enum {
     CENSUS_VARIABLE = 40, /* the variable behind such an upvalue, which functions may share */
     CENSUS_CALL = 64,
     CENSUS_ITERATOR = 200, /* the cursor of an iterator over a table of the state */
+    CENSUS_HANDLE = 48,    /* the userdata that stands for a table of the state, and its slot in the anchors */
     /* The census cannot see the following things. They count from their creation on (budget_retain). */
-    CENSUS_HANDLE = 56,     /* the handle of a table of the state */
-    CENSUS_EMPTY_SLOT = 24, /* each nil that is assigned into a Lua table, whose slot may stay allocated */
-    CENSUS_CODE = 8,        /* each byte of source text that a command loads */
+    CENSUS_KEPT_HANDLE = 56, /* a handle that lasts until the command ends (fsm/handles.c) */
+    CENSUS_EMPTY_SLOT = 24,  /* each nil that is assigned into a Lua table, whose slot may stay allocated */
+    CENSUS_CODE = 8,         /* each byte of source text that a command loads */
 };
 
 #define CALLS_MAX   10000  /* The most nested calls. A walk over all of them takes a fraction of a second. */
