@@ -321,6 +321,7 @@ static void check_event(lua_State *L, int table, struct raft_event *event)
         {"unreachable", RAFT_EVENT_UNREACHABLE, check_unreachable},
         {"gone", RAFT_EVENT_GONE, check_unreachable},
         {"reached", RAFT_EVENT_REACHED, check_unreachable},
+        {"arriving", RAFT_EVENT_ARRIVING, check_unreachable},
         {"configure", RAFT_EVENT_CONFIGURE, check_configure},
         {"transfer", RAFT_EVENT_TRANSFER, check_transfer},
         {"snapshot_taken", RAFT_EVENT_SNAPSHOT_TAKEN, check_taken},

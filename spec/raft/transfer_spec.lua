@@ -427,3 +427,72 @@ describe("a server that is told to campaign", function()
     end
   end)
 end)
+
+describe("a transfer whose target the leader chooses", function()
+  -- The disks of these servers stall for more than an election timeout, and then recover.
+  local function stall(c, ...)
+    for _, id in ipairs { ... } do c[id].stuck = true end
+    c.a:propose "x"
+    c:advance(T + 6 * HEARTBEAT)
+    for _, id in ipairs { ... } do c[id].stuck = false end
+    c:advance(2 * HEARTBEAT)
+  end
+
+  -- These servers answer, but never get a TIMEOUT_NOW. Returns the list of servers that were sent one, in order.
+  local function ignore(c, ignoring)
+    local offered, queue = {}, c.queue
+    function c.queue(self, server, message)
+      local offer = message.type == "timeout_now"
+      if offer and offered[#offered] ~= message.to then offered[#offered + 1] = message.to end
+      if not (offer and ignoring[message.to]) then queue(self, server, message) end
+    end
+    return offered
+  end
+
+  it("passes over a follower whose disk has just stalled", function()
+    local c = scenes.led()
+    stall(c, "b")
+    c.a:transfer()
+    c:settle()
+    assert.equal("leader", c.c:role())
+  end)
+
+  it("is accepted by such a follower if the leader's disk is stalled now", function()
+    local c = scenes.led()
+    stall(c, "b", "c")
+    c.a.stuck = true
+    c.a:propose "y"
+    c:advance(T)
+    c.a:transfer()
+    c:settle()
+    assert.equal("leader", c.b:role())
+  end)
+
+  it("turns to the next follower after half an election timeout", function()
+    local c = scenes.led()
+    local offered = ignore(c, { b = true })
+    c.a:transfer()
+    c:advance(T // 2)
+    assert.same({ { "b", "c" }, "leader", 2 }, { offered, c.c:role(), c.c:status().term })
+  end)
+
+  it("ends after one election timeout, and the next one begins with followers that were not asked", function()
+    local c = scenes.led { ids = { "a", "b", "c", "d", "e" } }
+    local offered = ignore(c, { b = true, c = true })
+    c.a:transfer()
+    c:advance(T)
+    assert.equal("ok", (c.a:propose "x"))
+    c:settle()
+    c.a:transfer()
+    c:settle()
+    assert.same({ { "b", "c", "d" }, "leader" }, { offered, c.d:role() })
+  end)
+
+  it("goes to the voter of the next priority if the preferred one ignores it", function()
+    local c = scenes.led()
+    assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 2, c = 1 } }))
+    local offered = ignore(c, { b = true })
+    c:advance(5 * T)
+    assert.same({ { "b", "c" }, "leader" }, { offered, c.c:role() })
+  end)
+end)

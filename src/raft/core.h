@@ -64,7 +64,10 @@ struct raft_peer {
     bool paused;             /* probing: an append is in flight, or nothing may be sent until it answers */
     bool send_heartbeat;     /* at the end of this step */
     uint64_t round;          /* the newest heartbeat round that it has echoed */
-    uint64_t contact_us;     /* when it last answered in this term; 0: never */
+    uint64_t answered_us;    /* when it last answered in this term; 0: never */
+    uint64_t contact_us;     /* that, or a later sign of life (slow_link.c) */
+    bool declines;           /* its last answer said that it would not take over leadership */
+    uint64_t ignored_us;     /* when it last failed to take over leadership in this term; 0: never */
     raft_index commit_sent;  /* the newest commit index it was told */
     bool eager;              /* it wants to hear of commits at once */
     uint64_t log_read_token; /* of its outstanding READ_LOG; 0: none */
@@ -121,6 +124,8 @@ struct raft_transfer {
     struct raft_id target; /* empty if no transfer is under way */
     uint64_t resend_us;    /* when TIMEOUT_NOW is sent again, if the target has the whole log */
     uint64_t deadline_us;
+    uint64_t next_us;      /* when another voter replaces the target; 0: never */
+    uint64_t priority_min; /* of that voter */
 };
 #define RAFT_OFFER_TIMEOUTS 4 /* election timeouts to lead before leadership is offered */
 
@@ -137,6 +142,7 @@ struct raft_following {
     bool ack_due;          /* some entries are not durable yet: the answer waits for PERSISTED */
     raft_index prev_index; /* of the newest append; answers echo it */
     uint64_t round;        /* the newest heartbeat round heard; answers echo it */
+    uint64_t message_us;   /* when the last complete message of the leader arrived */
 };
 
 /* The snapshots that can be read: the newest, and older ones that are being sent (snapshot.c). */
@@ -211,7 +217,7 @@ struct raft {
     bool own_vote;                /* its own vote counts: it is durable, or need not be */
     bool by_transfer;             /* the candidate got TIMEOUT_NOW, so voters accept it at once */
     uint64_t silent_until_us;     /* a promise made before a restart may bind it until then */
-    uint64_t heard_us;            /* the leader's last message: meaningful while `leader` is another server */
+    uint64_t heard_us;            /* the leader's last message or sign of life, while `leader` is another server */
     uint64_t waiting_since_us;    /* the election timeout runs from here */
     uint64_t election_timeout_us; /* drawn at random for each wait */
     uint64_t ask_again_us;        /* (pre-)candidate: repeats its requests then */
@@ -327,6 +333,12 @@ void raft_advance_transfer(struct raft *raft); /* sends TIMEOUT_NOW once the tar
 void raft_transfer_timer(struct raft *raft);   /* abandons a transfer, or begins one to a preferred server */
 uint64_t raft_transfer_deadline(const struct raft *raft);
 void raft_transfer_at_once(struct raft *raft, raft_index match); /* to the best server that has at least `match` */
+bool raft_declines(const struct raft *raft);                     /* this server would not take over leadership now */
+bool raft_willing(const struct raft *raft, const struct raft_peer *peer); /* it is expected to take over if asked */
+
+/* ---- slow_link.c ---- */
+raft_event_handler raft_arriving;
+raft_message_handler raft_receive_receiving;
 
 /* ---- snapshot.c ---- */
 raft_event_handler raft_snapshot_taken;

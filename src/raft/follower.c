@@ -33,7 +33,7 @@ enum error_code raft_hear_leader(struct raft *raft, const struct raft_message *m
                          (unsigned long long)message->term, message->from.text, raft->leader.text);
     }
     if (!present || !known) raft_become_follower(raft, message->term, &message->from);
-    raft->heard_us = raft->waiting_since_us = raft->now_us;
+    raft->heard_us = raft->waiting_since_us = raft->following.message_us = raft->now_us;
     raft->early = (struct raft_early_election){0};
     return ERROR_OK;
 }
@@ -58,17 +58,20 @@ enum error_code raft_contradicted(const struct raft *raft, raft_index index, raf
 
 /* ---- answers ---- */
 
+/* While entries are being written, the answer names the last of them. A leader that probes would otherwise take the
+ * answer to each heartbeat as a sign that they were lost, and send them again. */
 static void answer_success(struct raft *raft)
 {
     const struct raft_following *following = &raft->following;
     struct raft_message message = raft_message_to(raft, RAFT_APPEND_RESULT, &raft->leader);
     message.append_result = (struct raft_append_result){
         .success = true,
-        .prev_index = following->prev_index,
+        .prev_index = following->ack_due ? following->verified : following->prev_index,
         .match = raft_min(following->verified, raft->gate.durable.index),
         .last_index = raft->log.last_index,
         .round = following->round,
         .promise_us = raft_lease_promised(raft),
+        .declines = raft_declines(raft),
     };
     raft_gate_hold(raft, &message);
 }
@@ -92,6 +95,7 @@ static void answer_failure(struct raft *raft, const struct raft_message *request
         .conflict_index = maybe + 1,
         .round = present ? append->round : 0,
         .promise_us = present ? raft_lease_promised(raft) : 0,
+        .declines = raft_declines(raft),
     };
     raft_gate_hold(raft, &message);
 }

@@ -221,7 +221,7 @@ enum error_code raft_receive_snapshot_result(struct raft *raft, const struct raf
     if (raft->role != RAFT_LEADER || message->term != raft->hard_state.term) return ERROR_OK;
     struct raft_peer *peer = raft_peers_find(&raft->peers, &message->from);
     if (!peer || result->match > raft->log.last_index) return ERROR_OK;
-    peer->contact_us = raft->now_us;
+    peer->contact_us = peer->answered_us = raft->now_us;
     if (result->status == RAFT_SNAPSHOT_INSTALLED) {
         installed(raft, peer, result->match);
         return ERROR_OK;

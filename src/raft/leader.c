@@ -408,7 +408,8 @@ enum error_code raft_receive_append_result(struct raft *raft, const struct raft_
     struct raft_peer *peer = raft_peers_find(&raft->peers, &message->from);
     if (!peer || result->match > raft->log.last_index || result->round > raft->reads.round) return ERROR_OK;
     notice_loss(raft, peer, result);
-    peer->contact_us = raft->now_us;
+    peer->contact_us = peer->answered_us = raft->now_us;
+    peer->declines = result->declines;
     peer->round = raft_max(peer->round, result->round);
     if (result->promise_us != 0) raft_lease_answered(raft, peer, result);
     if (result->success) {
@@ -432,7 +433,8 @@ static void forget_progress(struct raft *raft)
         peer->match = 0;
         peer->send_heartbeat = false;
         peer->round = 0;
-        peer->contact_us = 0;
+        peer->contact_us = peer->answered_us = peer->ignored_us = 0;
+        peer->declines = false;
         peer->commit_sent = 0;
         peer->log_read_token = 0;
         peer->lease_until_us = 0;

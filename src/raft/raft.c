@@ -6,7 +6,7 @@
  * - Committed entries are applied, in order: see emit_apply.
  *
  * Read on in election.c (who leads), leader.c and follower.c (AppendEntries), reads.c, membership.c, transfer.c,
- * snapshot.c and install.c, gate.h (what waits for the disk), log.h.
+ * snapshot.c and install.c, slow_link.c, gate.h (what waits for the disk), log.h.
  */
 #include "raft/core.h"
 
@@ -70,6 +70,7 @@ enum error_code raft_step(struct raft *raft, const struct raft_event *event, str
         [RAFT_EVENT_UNREACHABLE] = raft_unreachable,
         [RAFT_EVENT_GONE] = raft_gone,
         [RAFT_EVENT_REACHED] = raft_reached,
+        [RAFT_EVENT_ARRIVING] = raft_arriving,
         [RAFT_EVENT_CONFIGURE] = raft_configure,
         [RAFT_EVENT_TRANSFER] = raft_request_transfer,
         [RAFT_EVENT_SNAPSHOT_TAKEN] = raft_snapshot_taken,
@@ -217,6 +218,7 @@ static enum error_code on_receive(struct raft *raft, const struct raft_event *ev
         [RAFT_READ_INDEX_RESULT] = {true, raft_receive_read_index_result},
         [RAFT_INSTALL_SNAPSHOT] = {false, raft_receive_install_snapshot},
         [RAFT_SNAPSHOT_RESULT] = {true, raft_receive_snapshot_result},
+        [RAFT_RECEIVING] = {false, raft_receive_receiving},
     };
     const struct raft_message *message = event->message;
     if ((size_t)message->type >= sizeof rows / sizeof *rows || !rows[message->type].handle) return ERROR_OK;

@@ -55,6 +55,7 @@ enum raft_event_type {
     RAFT_EVENT_UNREACHABLE,     /* the connection to a peer broke: messages may be lost */
     RAFT_EVENT_GONE,            /* a peer has closed its connections and refuses new ones; it may still be alive */
     RAFT_EVENT_REACHED,         /* a new connection to a peer takes messages */
+    RAFT_EVENT_ARRIVING,        /* bytes of a peer keep arriving, and its later messages wait behind them */
     RAFT_EVENT_CONFIGURE,       /* a change of membership, at the leader */
     RAFT_EVENT_TRANSFER,        /* a transfer of leadership, at the leader */
     RAFT_EVENT_SNAPSHOT_TAKEN,  /* the owner's snapshot at an applied index is complete and synced, and the node would
@@ -135,9 +136,9 @@ struct raft_event {
             size_t entry_count;
         } log_read;
         raft_index applied;
-        struct raft_id peer;                       /* UNREACHABLE, GONE, REACHED */
+        struct raft_id peer;                       /* UNREACHABLE, GONE, REACHED, ARRIVING */
         struct raft_configure *configure;          /* CONFIGURE: written back */
-        struct raft_id target;                     /* TRANSFER: a voter, or "" for the best one */
+        struct raft_id target;                     /* TRANSFER: a voter, or "" for the best that takes over */
         const struct raft_snapshot_meta *snapshot; /* SNAPSHOT_TAKEN; raft_snapshot_prepare has begun it */
         struct {
             uint64_t token;            /* as given; a late answer is harmless */
@@ -278,13 +279,14 @@ struct raft_peer_status {
     const char *progress; /* "probe", "replicate", "snapshot" */
     raft_index match, next;
     size_t in_flight;
-    uint64_t contact_us; /* when it last answered; 0: never in this term */
+    uint64_t contact_us; /* its last answer or sign of life; 0: never in this term */
     /* Catching up in rounds (Ongaro §4.2.1), in this leader's term. */
     uint64_t rounds;           /* completed rounds */
     uint64_t round_us;         /* how long the last one took */
     bool caught_up;            /* the last round took less than an election timeout, and the peer still answers */
     bool stuck;                /* it lacks entries, but has accepted none for several election timeouts */
     bool forgot;               /* it has lost entries that it acknowledged in this term: it counts in no quorum */
+    bool willing;              /* it neither declines leadership nor has recently ignored an offer of it */
     raft_index snapshot_index; /* of the snapshot being sent to it; 0: none */
     uint64_t snapshot_offset;  /* bytes that have arrived */
     uint64_t snapshot_size;

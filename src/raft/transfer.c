@@ -11,6 +11,10 @@
  * Step 2 has a consequence: a server that was told to campaign may do so at any later time, and the voters accept it.
  * So no lease holds in the rest of that term, even if the transfer is abandoned (bugs 5, 6).
  *
+ * Followers say in their answers whether they would take over, and the leader chooses among those that would. If the
+ * target that it has chosen does not lead after half an election timeout, the next best voter gets the other half. A
+ * voter that has ignored an offer is the last choice for the next one.
+ *
  * Preference is not in the paper. A leader that has led for a while offers leadership to a voter of higher priority
  * that has caught up; preferred servers also campaign first (election.c). Neither prevents the only capable server from
  * leading. A server whose disk is much slower than the leader's gets no offer: it would transfer leadership back.
@@ -35,9 +39,24 @@ static bool reachable(const struct raft *raft, const struct raft_peer *peer)
     return peer->contact_us != 0 && raft->now_us - peer->contact_us < raft->settings.election_timeout_us;
 }
 
-/* Servers that keep up come first, or the transfer would take too long; then preferred ones; then longer logs. */
+/* Returns when the peer ignored an offer, or 0 if it has not done so recently. */
+static uint64_t ignored_us(const struct raft *raft, const struct raft_peer *peer)
+{
+    uint64_t recently_us = TRANSFER_FAILED_TIMEOUTS * raft->settings.election_timeout_us;
+    return raft->now_us - peer->ignored_us < recently_us ? peer->ignored_us : 0;
+}
+
+bool raft_willing(const struct raft *raft, const struct raft_peer *peer)
+{
+    return !peer->declines && ignored_us(raft, peer) == 0;
+}
+
+/* Servers that have ignored offers come last, and take turns. Before them come those that decline. Of the others, those
+ * that keep up come first, or the transfer would take too long; then preferred ones; then longer logs. */
 static bool better(const struct raft *raft, const struct raft_peer *a, const struct raft_peer *b)
 {
+    if (ignored_us(raft, a) != ignored_us(raft, b)) return ignored_us(raft, a) < ignored_us(raft, b);
+    if (a->declines != b->declines) return b->declines;
     bool keeps_up = raft_caught_up(raft, a);
     if (keeps_up != raft_caught_up(raft, b)) return keeps_up;
     uint32_t priority = priority_of(raft, &a->id), other = priority_of(raft, &b->id);
@@ -82,17 +101,45 @@ static void begin(struct raft *raft, const struct raft_id *target)
     };
 }
 
+/* The leader has chosen the target itself, so another voter of at least that priority may replace it. */
+static void allow_next(struct raft *raft, uint64_t priority_min)
+{
+    raft->transfer.next_us = raft->now_us + raft->settings.election_timeout_us / 2;
+    raft->transfer.priority_min = priority_min;
+}
+
 /* 2. Voters accept the target at once, so no lease holds in this term any more. */
 static void send_timeout_now(struct raft *raft, const struct raft_id *target)
 {
     struct raft_message message = raft_message_to(raft, RAFT_TIMEOUT_NOW, target);
+    message.timeout_now.stalled = raft_gate_stalled(raft);
     raft->lease_forgone = true;
     raft_send(raft, &message);
+}
+
+static void note_ignored(struct raft *raft)
+{
+    struct raft_peer *target = raft_peers_find(&raft->peers, &raft->transfer.target);
+    if (target) target->ignored_us = raft->now_us;
+}
+
+/* Turns to the next best voter, if that one can take over in the time that is left. */
+static void try_next(struct raft *raft)
+{
+    struct raft_transfer *transfer = &raft->transfer;
+    transfer->next_us = 0;
+    note_ignored(raft);
+    const struct raft_peer *next = best_of(raft, 0);
+    if (!next || !raft_caught_up(raft, next) || priority_of(raft, &next->id) < transfer->priority_min) return;
+    if (next->declines && !raft_gate_stalled(raft)) return;
+    transfer->target = next->id;
+    transfer->resend_us = 0;
 }
 
 /* 3. The target did not take over: this leader continues. */
 static void abandon(struct raft *raft)
 {
+    note_ignored(raft);
     raft_emit(raft, RAFT_EFFECT_TRANSFER_FAILED)->target = raft->transfer.target;
     raft->transfer = (struct raft_transfer){0};
     raft->offer_transfer_us = raft->now_us + TRANSFER_FAILED_TIMEOUTS * raft->settings.election_timeout_us;
@@ -108,6 +155,7 @@ enum error_code raft_request_transfer(struct raft *raft, const struct raft_event
     enum error_code code = choose(raft, &event->target, &target);
     if (code) return code;
     begin(raft, &target);
+    if (raft_id_none(&event->target)) allow_next(raft, 0);
     return ERROR_OK;
 }
 
@@ -158,13 +206,18 @@ static void offer(struct raft *raft)
     const struct raft_peer *best = best_of(raft, 0);
     if (!best || priority_of(raft, &best->id) <= priority_of(raft, &raft->id)) return;
     if (was_slow_recently(raft, best)) return;
-    if (raft_caught_up(raft, best)) begin(raft, &best->id);
+    if (!raft_willing(raft, best) || !raft_caught_up(raft, best)) return;
+    begin(raft, &best->id);
+    allow_next(raft, (uint64_t)priority_of(raft, &raft->id) + 1);
 }
 
 void raft_transfer_timer(struct raft *raft)
 {
     if (raft_transferring(raft)) {
-        if (raft->now_us >= raft->transfer.deadline_us) abandon(raft);
+        if (raft->now_us >= raft->transfer.deadline_us)
+            abandon(raft);
+        else if (raft->transfer.next_us != 0 && raft->now_us >= raft->transfer.next_us)
+            try_next(raft);
     } else if (raft->now_us >= raft->offer_transfer_us) {
         offer(raft);
     }
@@ -174,7 +227,8 @@ uint64_t raft_transfer_deadline(const struct raft *raft)
 {
     const struct raft_transfer *transfer = &raft->transfer;
     bool resends = transfer->resend_us > raft->now_us; /* otherwise the target still has to catch up */
-    return resends ? raft_min(transfer->deadline_us, transfer->resend_us) : transfer->deadline_us;
+    uint64_t deadline_us = raft_min_deadline(transfer->deadline_us, transfer->next_us);
+    return resends ? raft_min(deadline_us, transfer->resend_us) : deadline_us;
 }
 
 /* ---- the server that is told to campaign ---- */
@@ -187,16 +241,21 @@ static bool stalls(const struct raft *raft)
     return raft_gate_stalled(raft) || (since_us != 0 && raft->now_us < until_us);
 }
 
+bool raft_declines(const struct raft *raft)
+{
+    return raft->gate.refused || stalls(raft);
+}
+
 /* A TIMEOUT_NOW of an older term is void. The sender may not know everything about this server: it campaigns only if it
  * still may, and if its disk answers. Otherwise the vote request would wait for the disk and later, accepted by all,
- * depose the leader of that time. Nor does the server campaign soon after such a stall: leadership would alternate
- * between a preferred server with such a disk and the others. */
+ * depose the leader of that time. Nor does the server campaign soon after such a stall, unless the leader's disk is
+ * stalled now: leadership would alternate between a preferred server with such a disk and the others. */
 enum error_code raft_receive_timeout_now(struct raft *raft, const struct raft_message *message)
 {
     if (message->term != raft->hard_state.term) return ERROR_OK;
     bool stranger = !raft_id_none(&raft->leader) && !raft_id_equal(&raft->leader, &message->from);
     if (raft->role != RAFT_FOLLOWER || stranger || !raft_may_campaign(raft)) return ERROR_OK;
-    if (stalls(raft)) return ERROR_OK;
+    if (message->timeout_now.stalled ? raft_gate_stalled(raft) : stalls(raft)) return ERROR_OK;
     raft_campaign_at_once(raft);
     return ERROR_OK;
 }

@@ -25,7 +25,7 @@ struct raft_id raft_id_of(const char *text)
         .name = "term", FIELD_PLAIN(struct raft_message, term) \
     }
 
-static const struct field message_fields[][16] = {
+static const struct field message_fields[][17] = {
     [RAFT_REQUEST_VOTE] =
         {
             ENVELOPE,
@@ -67,8 +67,9 @@ static const struct field message_fields[][16] = {
             MESSAGE_FIELD(append_result, promise_us),
             MESSAGE_FIELD(append_result, clock_ms),
             MESSAGE_FIELD(append_result, eager),
+            MESSAGE_FIELD(append_result, declines),
         },
-    [RAFT_TIMEOUT_NOW] = {ENVELOPE},
+    [RAFT_TIMEOUT_NOW] = {ENVELOPE, MESSAGE_FIELD(timeout_now, stalled)},
     [RAFT_INSTALL_SNAPSHOT] =
         {
             ENVELOPE,
@@ -103,6 +104,7 @@ static const struct field message_fields[][16] = {
             MESSAGE_FIELD(read_index_result, index),
             MESSAGE_FIELD(read_index_result, time_ms),
         },
+    [RAFT_RECEIVING] = {ENVELOPE},
 };
 #define MESSAGE_TYPES (sizeof message_fields / sizeof *message_fields)
 

@@ -222,7 +222,8 @@ struct raft_persist {
     X(INSTALL_SNAPSHOT, 9,  "install_snapshot") \
     X(SNAPSHOT_RESULT,  10, "snapshot_result") \
     X(READ_INDEX,    11, "read_index") \
-    X(READ_INDEX_RESULT, 12, "read_index_result")
+    X(READ_INDEX_RESULT, 12, "read_index_result") \
+    X(RECEIVING,     13, "receiving")
 /* clang-format on */
 
 enum raft_message_type {
@@ -263,7 +264,7 @@ struct raft_append {
  * lacks prev_index, or has another term there. */
 struct raft_append_result {
     bool success;
-    raft_index prev_index; /* of the append answered: tells stray answers from fresh ones */
+    raft_index prev_index; /* of the append answered, or the last entry being written: tells stray answers apart */
     raft_index match;
     raft_index last_index;     /* of the follower's log */
     raft_term conflict_term;   /* a hint: the follower's term at conflict_index - 1, the last entry that may agree */
@@ -273,9 +274,15 @@ struct raft_append_result {
     uint64_t promise_us; /* for this long after that round the follower helps no other candidate; 0: no promise */
     uint64_t clock_ms;   /* the follower's wall clock, set and read by the core's owner; 0: unknown */
     bool eager;          /* the follower wants to hear of commits at once; set by the core's owner */
+    bool declines;       /* the follower would not take over leadership now; the core's owner may also set it */
 };
 
-/* TimeoutNow (Ongaro §3.10) has no other fields: the leader of message.term asks the receiver to campaign at once. */
+/* TimeoutNow (Ongaro §3.10): the leader of message.term asks the receiver to campaign at once. */
+struct raft_timeout_now {
+    bool stalled; /* the leader's disk does not answer, so any server whose disk does is a better leader */
+};
+
+/* RECEIVING has no other fields: a message of the receiver is arriving slowly at the sender (slow_link.c). */
 
 /* A follower asks for an index to read at (Ongaro §6.4). */
 struct raft_read_index {
@@ -327,6 +334,7 @@ struct raft_message {
         struct raft_vote vote;
         struct raft_append append;
         struct raft_append_result append_result;
+        struct raft_timeout_now timeout_now;
         struct raft_read_index read_index;
         struct raft_read_index_result read_index_result;
         struct raft_install_snapshot install_snapshot;

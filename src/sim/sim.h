@@ -91,7 +91,8 @@ struct sim_trim {
     X(settings)                                        /* nobody changes settings */ \
     X(deploys)                                         /* nobody deploys another version */ \
     X(limits)                                          /* default limits instead of small ones */ \
-    X(clocks)                                          /* nobody sets a wall clock to another day or year */
+    X(clocks)                                          /* nobody sets a wall clock to another day or year */ \
+    X(bandwidth)                                       /* no link is slow */
 /* clang-format on */
 
 enum sim_calm {
@@ -138,6 +139,7 @@ struct sim_options {
     struct slice bundle; /* an app for the fsm VM; empty: the extension's machine */
     struct slice next;   /* a bundle that is deployed at some moment of the run; empty: none */
     bool late;           /* half of the messages between nodes are late, so that elections meet many old ones */
+    bool slow_links;     /* some links have little bandwidth; false: drawn */
     bool manual;         /* there are no faults, clients or phases: everything comes from the calls below */
     uint64_t steps_max;  /* the run ends after so many core steps, without a check of progress; 0: never */
     bool outcome_only;   /* check only what clients and disks notice, to show that a mutant does harm */
@@ -164,6 +166,7 @@ struct sim_options {
     X(commands_ok) X(commands_failed) X(commands_unknown) X(queries_ok) X(queries_failed) X(cancelled) \
     X(messages) X(message_entries) X(dropped) X(duplicated) X(late) /* delayed beyond an election timeout */ \
     X(across_restarts)  /* messages that outlived their sender's or receiver's process */ \
+    X(slow_packets)     /* took longer than an election timeout on a slow link */ X(signs_of_life) \
     X(forwards) X(forward_replies) X(state_notes) X(clock_requests) \
     X(request_votes) X(pre_votes) X(votes_granted) X(votes_refused) X(appends) X(heartbeats) \
     X(append_ok) X(append_conflicts) \

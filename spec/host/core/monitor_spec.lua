@@ -517,19 +517,19 @@ describe("a leader whose disk is stalled", function()
       { w.n1:counters().transfers, w.n1:events_of "transfer", w.n1:logged "transferring leadership" })
   end)
 
-  it("tries again four election timeouts after one who did not take it", function()
+  it("tries again every election timeout while no follower takes over", function()
     local w <close> = world.cluster()
     local deliver = w.deliver
     w.deliver = function(self, p) return p.name ~= "timeout_now" and deliver(self, p) end
     local since = stand(w)
     w:advance(1100)
     assert.same({ 1, true }, { w.n1:counters().transfers, w.n1.host:is_leader() })
-    w:advance(3800)
+    w:advance(800)
     assert.same({ 1, true }, { w.n1:counters().transfers, w.n1.host:is_leader() })
     w:advance(300)
     assert.same({ 2, true }, { w.n1:counters().transfers, w.n1.host:is_leader() })
     assert.equal(2, #w.n1:events_of "transfer")
-    assert.equal(5200000, w.now - since)
+    assert.equal(2200000, w.now - since)
   end)
 
   it("leaves it to stopping, once it stops", function()

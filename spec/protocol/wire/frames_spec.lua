@@ -77,12 +77,12 @@ local golden = {
       ffffffffff00000000000000000000000000000000270000000000000054def27fc65f19b892a16290]] },
   { "append_result", { type = "append_result", from = "n2", to = "n1", term = 5, success = false, prev_index = 10,
     match = 0, last_index = 8, conflict_term = 3, conflict_index = 6, round = 300, state_index = 64, state_chain = -2,
-    promise_us = 300, clock_ms = 6, eager = true },
-    [[20000000 04 00 0000 4b1521547390d6fc
-      9fa26e32a26e3105c20a00080306cd012c40cffffffffffffffffecd012c06c3]] },
-  { "timeout_now", { type = "timeout_now", from = "n1", to = "n2", term = 6 },
-    [[08000000 08 00 0000 04357e4c19504f3c
-      93a26e31a26e3206]] },
+    promise_us = 300, clock_ms = 6, eager = true, declines = true },
+    [[23000000 04 00 0000 939eb3cb4090f8c1
+      dc0010a26e32a26e3105c20a00080306cd012c40cffffffffffffffffecd012c06c3c3]] },
+  { "timeout_now", { type = "timeout_now", from = "n1", to = "n2", term = 6, stalled = true },
+    [[09000000 08 00 0000 54bbbf8fb4654057
+      94a26e31a26e3206c3]] },
   { "read_index", { type = "read_index", from = "n2", to = "n1", term = 6, identity = -3, lease = true },
     [[12000000 0b 00 0000 fa15909d0d7afa5e
       95a26e32a26e3106cffffffffffffffffdc3]] },
@@ -135,7 +135,7 @@ local function frame_of(name)
 end
 
 local NUMBERS = { request_vote = 1, vote = 2, append = 3, append_result = 4, timeout_now = 8, install_snapshot = 9,
-  snapshot_result = 10, read_index = 11, read_index_result = 12, hello = 64, hello_refused = 65,
+  snapshot_result = 10, read_index = 11, read_index_result = 12, receiving = 13, hello = 64, hello_refused = 65,
   forward = 66, forward_reply = 67, subscriptions = 68, subscriptions_ack = 69, state_note = 70,
   overview_request = 71, overview_reply = 72, clock_request = 73 }
 
@@ -249,7 +249,7 @@ describe("a frame's limits", function()
   end)
 
   it("an unknown type is refused by its number", function()
-    for _, number in ipairs { 0, 5, 7, 13, 31, 63, 74, 255 } do
+    for _, number in ipairs { 0, 5, 7, 14, 31, 63, 74, 255 } do
       local text = expect.failure("version", wire.frame_size(string.pack("<I4BBI2I8", 1, number, 0, 0, 0), 1000))
       assert.matches("type " .. number .. " is not known", text, 1, true)
       assert.is_nil((wire.decode(framed(number, "\x90"))))

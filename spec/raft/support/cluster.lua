@@ -150,6 +150,7 @@ function Server:configure(members, options)
 end
 function Server:unreachable(peer) return self:event { type = "unreachable", peer = peer } end
 function Server:gone(peer) return self:event { type = "gone", peer = peer } end
+function Server:arriving(peer) return self:event { type = "arriving", peer = peer } end
 function Server:reached(peer) return self:event { type = "reached", peer = peer } end
 
 -- Proposes one command for each argument; returns the code and the entries as they were assigned.

@@ -126,7 +126,7 @@ static void compare_disks(struct host *host)
     if (slow_leader) raft_status(host->raft, &host->status);
     for (size_t i = 0; slow_leader && i < host->status.peer_count; i++) {
         const struct raft_peer_status *peer = &host->status.peers[i];
-        bool fit = peer->membership == RAFT_MEMBERSHIP_VOTER && peer->caught_up;
+        bool fit = peer->membership == RAFT_MEMBERSHIP_VOTER && peer->caught_up && peer->willing;
         if (!fit || !raft_much_slower(took_us, peer->round_us, min_us)) continue;
         if (fastest == NULL || peer->round_us < fastest->round_us) fastest = peer;
     }
@@ -136,7 +136,8 @@ static void compare_disks(struct host *host)
 
 /*
  * A leader whose disk is stalled cannot apply, so it answers nobody, but its heartbeats prevent an election. It
- * therefore transfers leadership to an up-to-date voter. If there is none, it tries again later.
+ * therefore transfers leadership to an up-to-date voter. It keeps trying while the stall lasts, because commands cannot
+ * be answered anyway.
  */
 static void transfer_leadership(struct host *host)
 {
@@ -148,7 +149,7 @@ static void transfer_leadership(struct host *host)
     monitor->transfer_us = retry_at(host);
     enum error_code code = core_transfer(host, stalled ? raft_id_of("") : monitor->faster_voter);
     if (code != ERROR_OK) return; /* no voter can take over, or a transfer is in progress */
-    monitor->transfer_us = host->now_us + TRANSFER_RETRY_TIMEOUTS * timeout_us;
+    monitor->transfer_us = host->now_us + (stalled ? 1 : TRANSFER_RETRY_TIMEOUTS) * timeout_us;
     monitor->slower_writes = 0;
     host->counters.transfers++;
     if (stalled) {

@@ -240,13 +240,16 @@ void compare_on_note(struct host *host, const struct identity *from, struct slic
 
 /* ---- a turn ---- */
 
-/* A node with a wrong state may win an election, because no other may have its log. It then passes the log on. */
+/* A node with a wrong state may win an election, because no other may have its log. It then passes the log on. If it
+ * knows no voter that is fit and willing, the core chooses. */
 static void transfer_leadership(struct host *host)
 {
     struct raft_id target = raft_id_of("");
     uint64_t fit = 0;
-    for (size_t i = 0; i < host->roster->member_count; i++) {
-        const struct member *member = &host->roster->members[i];
+    raft_status(host->raft, &host->status);
+    for (size_t i = 0; i < host->status.peer_count; i++) {
+        const struct member *member = member_find(host, host->status.peers[i].id.text);
+        if (member == NULL || !host->status.peers[i].willing) continue;
         if (!member->votes || !is_heard(host, member) || member->comparison.diverged) continue;
         if (random_next(&host->random) % ++fit == 0) target = member->id;
     }

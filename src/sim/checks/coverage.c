@@ -64,6 +64,7 @@ static enum received received_of(const struct raft_message *message)
     case RAFT_READ_INDEX_RESULT: return GETS_READ_INDEX_RESULT;
     case RAFT_INSTALL_SNAPSHOT: return GETS_CHUNK;
     case RAFT_SNAPSHOT_RESULT: return GETS_CHUNK_RESULT;
+    case RAFT_RECEIVING: break; /* it has a counter instead */
     }
     assert(false); /* a message without a row */
     return GETS_HEARTBEAT;
@@ -86,6 +87,10 @@ static bool reachable(unsigned cell)
  * too rare to require, so it is not counted. */
 void cover_received(struct sim_node *node, const struct raft_message *message)
 {
+    if (message->type == RAFT_RECEIVING) {
+        COVER(node->sim, signs_of_life);
+        return;
+    }
     unsigned role = host_raft(node->host) ? (unsigned)node->watch.role : ROLE_UNINITIALIZED;
     unsigned cell = CELLS_RECEIVED + role * RECEIVED + received_of(message);
     if (role != ROLE_UNINITIALIZED || reachable(cell)) node->sim->result.coverage.cells[cell]++;

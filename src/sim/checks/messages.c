@@ -173,7 +173,8 @@ void check_send(struct sim_node *node, const struct raft_message *message)
         check_chunk(node, message);
         break;
     case RAFT_SNAPSHOT_RESULT: check_chunk_result(node, message); break;
-    case RAFT_READ_INDEX: break;
+    case RAFT_READ_INDEX:
+    case RAFT_RECEIVING: break;
     }
 }
 

@@ -1,0 +1,89 @@
+-- Bytes that arrive slowly are a sign of life (src/raft/slow_link.c). No complete message arrives in these stories
+-- unless they say so.
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
+local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
+
+-- For that long, `receivers` get bytes from `sender`. Only their RECEIVING messages get through.
+local function trickle(c, sender, receivers, us)
+  for _ = 1, us // HEARTBEAT do
+    c:advance(HEARTBEAT, false)
+    for _, id in ipairs(receivers) do c[id]:arriving(sender) end
+    c:drop(function(message) return message.type ~= "receiving" end)
+    c:deliver()
+  end
+end
+
+local function roles(c) return { c.a:role(), c.b:role(), c.c:role() } end
+
+describe("bytes that keep arriving", function()
+  it("from the leader keep followers from campaigning, and the leader from stepping down", function()
+    local c = scenes.led()
+    trickle(c, "a", { "b", "c" }, 10 * T)
+    assert.same({ "leader", "follower", "follower" }, roles(c))
+    assert.same({ "a", 1 }, { c.b:status().leader, c.b:status().term })
+  end)
+
+  it("from a follower keep the leader from stepping down", function()
+    local c = scenes.led()
+    trickle(c, "b", { "a" }, 10 * T)
+    assert.equal("leader", c.a:role())
+  end)
+
+  it("from another follower count for nothing", function()
+    local c = scenes.led()
+    trickle(c, "c", { "b" }, 3 * T)
+    assert.equal("pre-candidate", c.b:role())
+  end)
+
+  it("commit no entry, confirm no read and extend no lease", function()
+    local c = scenes.led { settings = { leases = true } }
+    local before = c.a:status()
+    c.a:propose "x"
+    c.a:persist()
+    trickle(c, "a", { "b", "c" }, 2 * T)
+    c.a:read(1, "lease")
+    trickle(c, "a", { "b", "c" }, 2 * T)
+    local after = c.a:status()
+    assert.same({ "leader", before.commit_index, before.lease_until_us },
+      { after.role, after.commit_index, after.lease_until_us })
+    assert.is_nil(c.a.reads[1])
+  end)
+
+  it("count for sixty election timeouts, so that a leader whose link has almost failed is replaced", function()
+    local c = scenes.led()
+    trickle(c, "a", { "b", "c" }, 59 * T)
+    assert.same({ "leader", "follower", "follower" }, roles(c))
+    trickle(c, "a", { "b", "c" }, 4 * T)
+    assert.same({ "pre-candidate", "pre-candidate", "pre-candidate" }, roles(c))
+  end)
+
+  it("do not count for a leader if they were received in another term", function()
+    local c = scenes.leader()
+    for _ = 1, 11 do
+      c:advance(HEARTBEAT)
+      c.a:receive { type = "receiving", from = "b", term = 0 }
+    end
+    assert.not_equal("leader", c.a:role())
+  end)
+end)
+
+describe("a large probe on a slow link", function()
+  it("is sent once, although the heartbeats behind it are answered before it is durable", function()
+    local c = scenes.led()
+    c.a:unreachable "b"
+    c.a:propose "large"
+    c.b.stuck = true
+    c:advance(HEARTBEAT)
+    assert.equal(2, c.b:status().last_index)
+    local sent, queue = 0, c.queue
+    function c.queue(self, server, message)
+      if message.to == "b" and message.type == "append" then sent = sent + #message.entries end
+      queue(self, server, message)
+    end
+    c:advance(5 * HEARTBEAT)
+    c.b.stuck = false
+    c:advance(2 * HEARTBEAT)
+    assert.same({ 0, 2 }, { sent, c.b:status().commit_index })
+  end)
+end)

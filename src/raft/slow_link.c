@@ -1,0 +1,57 @@
+/*
+ * Links with little bandwidth. The paper assumes that a message takes much less time than an election timeout (§5.6).
+ * A large entry on a slow link takes longer, and the heartbeats or answers that follow it on the connection are late.
+ *
+ * So the bytes themselves are a sign of life. While they arrive, the owner reports ARRIVING. A follower then does not
+ * campaign, and a leader counts the follower as in contact. The sender cannot see that its bytes arrive, so the
+ * receiver tells it with RECEIVING, which travels in the other direction and does not wait behind those bytes.
+ *
+ * A sign of life only delays elections, which is always safe. It acknowledges no entry, confirms no read and extends no
+ * lease. It counts for a limited time after the last complete message, so that a leader whose link has almost failed
+ * is still replaced.
+ */
+#include "raft/core.h"
+
+#define SLOW_TIMEOUTS_MAX 60 /* election timeouts for which signs of life stand in for messages */
+
+static bool is_recent(const struct raft *raft, uint64_t message_us)
+{
+    return raft->now_us - message_us < SLOW_TIMEOUTS_MAX * raft->settings.election_timeout_us;
+}
+
+static bool follower_lives(struct raft *raft, const struct raft_id *id)
+{
+    struct raft_peer *peer = raft_peers_find(&raft->peers, id);
+    if (!peer || !is_recent(raft, raft_max(peer->answered_us, raft->leader_since_us))) return false;
+    peer->contact_us = raft->now_us;
+    return true;
+}
+
+/* A request for a read index is not replaced yet, because it or its answer is probably still on the link. */
+static bool leader_lives(struct raft *raft, const struct raft_id *id)
+{
+    if (!raft_id_equal(&raft->leader, id) || !is_recent(raft, raft->following.message_us)) return false;
+    raft->heard_us = raft->waiting_since_us = raft->now_us;
+    raft->asking.again_us = raft->now_us + raft->settings.heartbeat_us;
+    return true;
+}
+
+/* Returns whether the sign of life counts: it is from this server's leader, or from one of its followers. */
+static bool note_sign_of_life(struct raft *raft, const struct raft_id *id)
+{
+    return raft->role == RAFT_LEADER ? follower_lives(raft, id) : leader_lives(raft, id);
+}
+
+enum error_code raft_arriving(struct raft *raft, const struct raft_event *event)
+{
+    if (!note_sign_of_life(raft, &event->peer)) return ERROR_OK;
+    struct raft_message message = raft_message_to(raft, RAFT_RECEIVING, &event->peer);
+    raft_gate_hold(raft, &message);
+    return ERROR_OK;
+}
+
+enum error_code raft_receive_receiving(struct raft *raft, const struct raft_message *message)
+{
+    if (message->term == raft->hard_state.term) note_sign_of_life(raft, &message->from);
+    return ERROR_OK;
+}
