@@ -489,6 +489,15 @@ static int peer_reached(lua_State *L)
     return report_peer(L, host_peer_reached);
 }
 
+/* host:peer_arriving(identity) */
+static int peer_arriving(lua_State *L)
+{
+    struct world *world = check_world(L);
+    struct identity from = check_identity(L, 2);
+    host_peer_arriving(world->host, &from);
+    return finish(world, 0);
+}
+
 /* ---- in: clients ---- */
 
 /* host:submit(request_id, {kind=, stale=, lease=, session=, sequence=, timeout_ms=, term=, body=}) */
@@ -681,6 +690,7 @@ int luaopen_native_host(lua_State *L)
         {"submit", submit},
         {"peer_lost", peer_lost},
         {"peer_gone", peer_gone},
+        {"peer_arriving", peer_arriving},
         {"peer_reached", peer_reached},
         {"divergence", divergence},
         {"peer_info", peer_info},

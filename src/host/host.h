@@ -228,6 +228,9 @@ void host_peer_lost(struct host *host, const struct raft_id *id); /* The connect
 /* No connection to or from that node is left, and its address refuses a new one: its process seems to have ended. */
 void host_peer_gone(struct host *host, const struct raft_id *id);
 void host_peer_reached(struct host *host, const struct raft_id *id); /* A new connection to it is open. */
+/* Data from that peer has been arriving for half a heartbeat without an end: the link is slow, and later messages
+ * wait. The transport repeats this call every half heartbeat while that lasts. */
+void host_peer_arriving(struct host *host, const struct identity *from);
 
 /* ---- clients ---- */
 /* Copies the request, and answers it exactly once through ports.reply, never from within this call. The caller chooses

@@ -163,13 +163,13 @@ describe("a member that hears no leader", function()
 
   it("bothers nobody while it stops", function()
     local w <close> = cluster { settings = { stop_timeout_ms = 60000 } }
-    w:isolate "n2"
-    w.n2:submit("x", { timeout_ms = 100000 })
-    w.n2:turn()
-    w.n2.host:stop()
-    local told = w.n2.peers_updates
+    w:isolate "n1"
+    w.n1:submit("x", { timeout_ms = 100000 })
+    w.n1:turn()
+    w.n1.host:stop()
+    local told = w.n1.peers_updates
     w:advance(25000)
-    assert.same({ 0, told }, { w.n2.stopped, w.n2.peers_updates })
+    assert.same({ 0, told }, { w.n1.stopped, w.n1.peers_updates })
   end)
 
   it("is none while it is uninitialized: it calls those that it was started with", function()

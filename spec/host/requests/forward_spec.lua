@@ -139,8 +139,6 @@ describe("a command whose leader is lost", function()
     w:lose("n1", "n3")
     lead(w, "n3")
     assert.are.equal("n3", w.n2.leader)
-    assert.is_nil(w.n2:answer(t))
-    w:advance(5000)
     assert.are.equal("timeout", w.n2:answer(t))
     assert.are.equal(1, w.n2:counters().forwards)
     assert.are.equal(0, #w.n3.machine.commands)
@@ -438,5 +436,93 @@ describe("what is with the leader", function()
     w.now = w.now + 600000
     w.n2:turn()
     assert.same({ "shutting_down", "timeout" }, { w.n2:answer(q), w.n2:answer(t) })
+  end)
+end)
+
+describe("a forwarded request that cannot be sent again", function()
+  local function forwarded(w)
+    local command = w.n2:submit("x", { timeout_ms = 60000 })
+    local admin = w.n2:admin("remove", { id = "n3" }, { timeout_ms = 60000 })
+    w.n2:turn()
+    assert.equal(2, #w:take_forwards "n2")
+    return function() return { w.n2:answer(command), (w.n2:answer(admin)) } end
+  end
+
+  it("is answered at once when the leader's process has ended, while a keyed command goes to the next", function()
+    local w <close> = cluster()
+    local with_key = w.n2:submit("y", keyed "key")
+    w.n2:turn()
+    w:take_forwards "n2"
+    local answers = forwarded(w)
+    w:kill "n1"
+    w.n2.host:peer_gone "n1"
+    w.n2:turn()
+    assert.same({ "timeout", "timeout" }, answers())
+    lead(w, "n3")
+    assert.equal("ok done 1 y", w.n2:answer(with_key))
+  end)
+
+  it("is answered an election timeout after the connection broke", function()
+    local w <close> = world.elected()
+    local answers = forwarded(w)
+    w:lose("n1", "n2")
+    assert(w:connect("n1", "n2"))
+    w:advance(999)
+    assert.same({}, answers())
+    w:advance(2)
+    assert.same({ "timeout", "timeout" }, answers())
+  end)
+
+  it("is answered an election timeout after its silent leader was replaced", function()
+    local w <close> = world.elected()
+    local answers = forwarded(w)
+    w:isolate "n1"
+    w:advance(3100)
+    assert.same({ "timeout", "timeout" }, answers())
+  end)
+
+  it("keeps waiting for a leader that has transferred leadership", function()
+    local w <close> = world.elected()
+    local answers = forwarded(w)
+    w.n1:admin("transfer", { id = "n3" })
+    w:advance(3100)
+    assert.same({ "n3", {} }, { w.n2.leader, answers() })
+  end)
+end)
+
+describe("a slow link", function()
+  for direction, report in pairs {
+    from = function(w) w.n2.host:peer_arriving(w.n1:identity()) end,
+    to = function(w) w.n1.host:peer_arriving(w.n2:identity()) end,
+  } do
+    it(direction .. " the leader keeps requests from being sent again while it is busy", function()
+      local w <close> = cluster()
+      local command, query = w.n2:submit("x", keyed "key"), w.n2:query("q", { timeout_ms = 60000 })
+      w.n2:turn()
+      w:take_forwards "n2"
+      for _ = 1, 8 do
+        report(w)
+        w:advance(500)
+      end
+      assert.equal(2, w.n2:counters().forwards)
+      w:advance(600)
+      assert.same({ "ok", "ok" }, { w.n2:answer(command):sub(1, 2), w.n2:answer(query):sub(1, 2) })
+    end)
+  end
+end)
+
+describe("a deposed leader", function()
+  it("answers its lost proposals although the new leader's log has not reached their indexes", function()
+    local w <close> = world.elected()
+    w:isolate "n1"
+    local requests = {}
+    for i = 1, 3 do requests[i] = w.n1:submit("x", { timeout_ms = 60000 }) end
+    local with_key = w.n1:submit("y", keyed "key")
+    w.n1:turn()
+    w:elect "n3"
+    w:heal "n1"
+    w:advance(300)
+    for _, request in ipairs(requests) do assert.equal("unavailable", (w.n1:reply_to(request))) end
+    assert.equal("ok done 1 y", w.n1:answer(with_key))
   end)
 end)

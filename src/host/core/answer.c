@@ -99,6 +99,15 @@ void answer_unknown(struct host *host, struct waiter *waiter)
     }
 }
 
+void answer_superseded(struct host *host, struct waiter *waiter)
+{
+    if (waiter_is_deduplicated(waiter) || waiter->fence != 0) {
+        arrive_again(host, waiter); /* It goes to the new leader, or its fence refuses it. */
+    } else {
+        answer_error(host, waiter, ERROR_UNAVAILABLE, "another leader's entry took its place: it was not done");
+    }
+}
+
 void answer_number(struct host *host, struct waiter *waiter, const char *key, uint64_t number)
 {
     struct mp_map map = scratch_map(host);

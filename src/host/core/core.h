@@ -187,6 +187,7 @@ void answer_error(struct host *host, struct waiter *waiter, enum error_code code
 void answer_number(struct host *host, struct waiter *waiter, const char *key, uint64_t number);
 void answer_text(struct host *host, struct waiter *waiter, const char *key, const char *text);
 void answer_unknown(struct host *host, struct waiter *waiter); /* Answers TIMEOUT, or retries a deduplicated command. */
+void answer_superseded(struct host *host, struct waiter *waiter); /* Its entry can never be committed. */
 /* Refuses at the end of the turn, and so may be used within effects and host_submit. `message` is a literal or null. */
 void answer_later(struct host *host, struct waiter *waiter, enum error_code code, const char *message);
 

@@ -62,7 +62,8 @@ struct waiter {
     uint64_t again_until_us; /* a command may be sent again until then; 0: never */
     uint8_t attempts;        /* number of forwards */
     bool uncertain;          /* an earlier attempt without an answer may have been proposed */
-    bool live;               /* a live query, which waits until live_until_us for another hash than live_hash */
+    bool doubted; /* FORWARDED: the request or its reply may be lost, so it does not wait until its deadline */
+    bool live;    /* a live query, which waits until live_until_us for another hash than live_hash */
     uint64_t live_hash, live_until_us;
     uint64_t live_min_ms;     /* the replicated time that its result needs, if the time matters */
     struct raft_payload body; /* a reference; dropped once it is in the log, unless it may be sent again */

@@ -43,6 +43,7 @@ struct member {
     bool votes;                    /* in the newest configuration, not only in the outgoing one */
     uint64_t since_us;             /* since when it is known as a member */
     uint64_t lost_until_us;        /* its connection broke: nothing is forwarded until then or its next hello */
+    uint64_t slow_until_us;        /* until then, requests and replies may still be on a slow link to or from it */
     bool joining;                  /* its last hello asked to join, because it has not heard yet that it is a member */
     struct peer_info info;
     bool release_warned, clock_off; /* a warning about its Lua release or its clock was logged */

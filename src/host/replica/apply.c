@@ -318,10 +318,8 @@ static void answer_index(struct host *host, const struct raft_entry *entry, enum
         } else if (waiter->term == entry->term) {
             answer(host, waiter, code, buffer_slice(&host->apply->reply));
             if (depends_on_state(entry->type)) undone_note(host, entry, code);
-        } else if (waiter_is_deduplicated(waiter) || waiter->fence != 0) {
-            arrive_again(host, waiter); /* certainly not done: it goes to the new leader, or its fence refuses it */
         } else {
-            answer_error(host, waiter, ERROR_UNAVAILABLE, "another leader's entry took its place: it was not done");
+            answer_superseded(host, waiter);
         }
     }
 }

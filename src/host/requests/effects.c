@@ -31,6 +31,7 @@ static void on_send(struct host *host, const struct raft_effect *effect)
     } else if (message.type == RAFT_APPEND_RESULT) {
         message.append_result.clock_ms = host->ports.wall_ms(host->ports.context);
         message.append_result.eager = host->requests->live != NULL;
+        message.append_result.declines |= state_diverged(host) || host->stop.stage != STOP_NONE;
     } else if (message.type == RAFT_READ_INDEX_RESULT) {
         message.read_index_result.time_ms = clock_sure_ms(host);
     }
@@ -63,6 +64,7 @@ static void on_role(struct host *host, const struct raft_effect *effect)
     host->term = effect->role.term;
     host->leader = effect->role.leader;
     host->route_again = true;
+    if (new_leader && host->now_us >= host->heard_us + timeouts_us(host, 1)) forward_doubt(host, &leader_before);
     if (host->role == RAFT_LEADER && !was_leader) {
         host->led_us = host->now_us;
         host_log(host, LOG_LEVEL_INFO, "leads in term %" PRIu64, host->term);

@@ -1,11 +1,13 @@
 /*
  * A follower forwards commands and linearizable queries to the leader, with its own request ids.
  *
- * A plain command is sent again only after a definite refusal. If the connection breaks or the leader is silent, the
- * command may have been proposed: it waits until its deadline, and the outcome is unknown. A command in a session or
- * under a key is done once even if it is proposed again, and a query has no effect, so these are sent again to the
- * present leader with a new request id. From then on a command is uncertain: a refusal of one attempt is not the answer
- * for all.
+ * A plain command or an admin request is sent again only after a definite refusal, and only the node that has it can
+ * tell its outcome. If that node's process has ended, the outcome is reported as unknown at once. If the connection
+ * breaks, or the node falls silent and loses its leadership, the node has one more election timeout to answer.
+ *
+ * A command in a session or under a key is done once even if it is proposed again, and a query has no effect, so these
+ * are sent again to the present leader with a new request id. From then on a command is uncertain: a refusal of one
+ * attempt is not the answer for all. Nothing is sent again only because a slow link delays the answer.
  */
 #include "host/requests/requests.h"
 
@@ -40,6 +42,7 @@ static void send_forward(struct host *host, struct waiter *waiter)
     waiter_move(&host->waiters, waiter, WAITER_FORWARDED);
     waiter->peer = host->leader;
     waiter->term = host->term;
+    waiter->doubted = false;
     waiter->number = ++host->request_id;
     waiter_index_add(&host->waiters, WAITERS_BY_NUMBER, waiter->number, waiter);
     if (may_ask_again(host, waiter)) {
@@ -115,9 +118,58 @@ void forward_lost(struct host *host, const struct raft_id *id)
     struct member *member = member_find(host, id->text);
     if (member != NULL) member->lost_until_us = retry_at(host);
     ask_again(host, id, true);
+    forward_doubt(host, id);
 }
 
 void forward_reconsider(struct host *host)
 {
     ask_again(host, &host->leader, false);
+}
+
+/* ---- answers that do not come ---- */
+
+static void give_up(struct host *host, struct waiter *waiter)
+{
+    answer_later(host, waiter, ERROR_TIMEOUT,
+                 "the leader was lost before it answered, so the request may or may not have been done: check the "
+                 "state, or send commands with an idempotency key, which are retried safely");
+}
+
+void forward_gone(struct host *host, const struct raft_id *id)
+{
+    struct waiter *next;
+    for (struct waiter *waiter = host->waiters.lists[WAITER_FORWARDED].first; waiter != NULL; waiter = next) {
+        next = waiter->next;
+        if (raft_id_equal(&waiter->peer, id) && !may_ask_again(host, waiter)) give_up(host, waiter);
+    }
+}
+
+void forward_doubt(struct host *host, const struct raft_id *id)
+{
+    for (struct waiter *waiter = host->waiters.lists[WAITER_FORWARDED].first; waiter != NULL; waiter = waiter->next) {
+        if (!raft_id_equal(&waiter->peer, id) || waiter->doubted || may_ask_again(host, waiter)) continue;
+        waiter->doubted = true;
+        waiter_wake_at(&host->waiters, waiter, host->now_us + timeouts_us(host, 1));
+    }
+}
+
+void forward_slow(struct host *host, const char *id)
+{
+    struct member *member = member_find(host, id);
+    if (member != NULL) member->slow_until_us = host->now_us + timeouts_us(host, 1);
+}
+
+void forward_overdue(struct host *host, struct waiter *waiter)
+{
+    const struct member *member = member_find(host, waiter->peer.text);
+    if (member != NULL && member->slow_until_us > host->now_us) {
+        waiter_wake_at(&host->waiters, waiter, member->slow_until_us);
+    } else if (may_ask_again(host, waiter)) {
+        if (waiter->kind != REQUEST_QUERY) waiter->uncertain = true;
+        arrive_again(host, waiter);
+    } else if (waiter->doubted) {
+        give_up(host, waiter);
+    } else {
+        waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
+    }
 }

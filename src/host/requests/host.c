@@ -221,6 +221,7 @@ void host_receive(struct host *host, const struct identity *from, const struct r
         host_step(host, &(struct raft_event){.type = RAFT_EVENT_RECEIVE, .message = message});
         if (message->type == RAFT_APPEND) host->heard_us = host->now_us;
         if (message->type == RAFT_APPEND_RESULT) clocks_on_result(host, message);
+        if (message->type == RAFT_RECEIVING) forward_slow(host, from->id);
     }
     leave(host);
 }
@@ -277,6 +278,7 @@ void host_peer_lost(struct host *host, const struct raft_id *id)
 void host_peer_gone(struct host *host, const struct raft_id *id)
 {
     if (!enter(host)) return;
+    forward_gone(host, id);
     if (host_runs(host) && !raft_id_none(id) && raft_id_equal(id, &host->leader)) {
         host_log(host, LOG_LEVEL_INFO, "the leader, %s, refuses connections: it seems to have ended", id->text);
         host_step(host, &(struct raft_event){.type = RAFT_EVENT_GONE, .peer = *id});
@@ -288,6 +290,16 @@ void host_peer_reached(struct host *host, const struct raft_id *id)
 {
     if (!enter(host)) return;
     if (host_runs(host)) host_step(host, &(struct raft_event){.type = RAFT_EVENT_REACHED, .peer = *id});
+    leave(host);
+}
+
+void host_peer_arriving(struct host *host, const struct identity *from)
+{
+    if (!enter(host)) return;
+    if (host_runs(host) && member_is_accepted(host, from)) {
+        host_step(host, &(struct raft_event){.type = RAFT_EVENT_ARRIVING, .peer = raft_id_of(from->id)});
+        forward_slow(host, from->id);
+    }
     leave(host);
 }
 
@@ -443,6 +455,7 @@ bool host_turn(struct host *host)
     reads_ask(host);
 
     bool more = apply_turn(host, until_us);
+    submit_end_superseded(host);
     host->requests->due_us = timers_turn(host);
     more |= compare_turn(host);
     more |= reads_run(host, until_us);

@@ -64,6 +64,7 @@ uint64_t live_wakes_us(const struct host *host);
 /* Makes a waiter with a copy of the request. `from` is the node that forwarded it, or null for a local client. */
 void submit_admit(struct host *host, uint64_t request_id, const struct request *request, const struct raft_id *from);
 void submit_abandon_proposals(struct host *host);
+void submit_end_superseded(struct host *host);
 void submit_route(struct host *host);
 void submit_expire(struct host *host);
 void submit_send_refusals(struct host *host); /* Sends what answer_later has noted. */
@@ -72,6 +73,11 @@ void submit_send_refusals(struct host *host); /* Sends what answer_later has not
 void forward_or_park(struct host *host, struct waiter *waiter);
 void forward_answered(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply);
 void forward_lost(struct host *host, const struct raft_id *id); /* Called when the connection to that node breaks. */
+void forward_gone(struct host *host, const struct raft_id *id); /* Called when that node's process has ended. */
+/* Notes that the answers of that node may never come. It only sets times, and so may be used within effects. */
+void forward_doubt(struct host *host, const struct raft_id *id);
+void forward_slow(struct host *host, const char *id);           /* Notes that a link to or from that node is slow. */
+void forward_overdue(struct host *host, struct waiter *waiter); /* Handles a request that wakes without an answer. */
 void forward_reconsider(struct host *host); /* Sends again what a previous leader has not answered. */
 
 /* ---- effects.c, stop.c ---- */

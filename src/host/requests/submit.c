@@ -144,6 +144,19 @@ void submit_abandon_proposals(struct host *host)
     }
 }
 
+/* Terms never decrease along a log. So once an entry of a later term is applied, the proposals after it are lost, even
+ * if no entry has taken their index yet. The list is in the order of terms. */
+void submit_end_superseded(struct host *host)
+{
+    struct waiter_list *proposed = &host->waiters.lists[WAITER_PROPOSED];
+    while (proposed->first != NULL && proposed->first->term < host->term && host_runs(host)) {
+        struct waiter *waiter = proposed->first;
+        raft_index applied = host->apply->applied;
+        if (waiter->number <= applied || raft_log_term(host->raft, applied) <= waiter->term) return;
+        answer_superseded(host, waiter);
+    }
+}
+
 /* Returns until when a node with a full disk waits for a leader. After that the others seem to have full disks, too. */
 static uint64_t full_until_us(const struct host *host)
 {
@@ -233,7 +246,7 @@ static void route(struct host *host, struct waiter *waiter)
     } else if (waiter->live) {
         live_route(host, waiter);
     } else if (waiter->uncertain && !may_ask_again(host, waiter)) {
-        park(host, waiter, waiter->deadline_us);
+        answer_later(host, waiter, ERROR_TIMEOUT, NULL); /* no answer to an earlier attempt can reach it any more */
     } else if (!state_trusted(host) && waiter->kind != REQUEST_ADMIN) {
         route_inconsistent(host, waiter);
     } else if (waiter->kind == REQUEST_QUERY && waiter->consistency == CONSISTENCY_STALE) {
@@ -287,17 +300,6 @@ static void send_refusal(struct host *host, struct waiter *waiter)
     answer_error(host, waiter, waiter->code, message);
 }
 
-/* A forwarded command that can no longer be sent again waits for its answer until the deadline. */
-static void try_again(struct host *host, struct waiter *waiter)
-{
-    if (waiter->state == WAITER_FORWARDED && !may_ask_again(host, waiter)) {
-        waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
-        return;
-    }
-    if (waiter->state == WAITER_FORWARDED && waiter->kind != REQUEST_QUERY) waiter->uncertain = true;
-    arrive_again(host, waiter);
-}
-
 /* A waiter that wakes before its deadline is routed again. */
 void submit_expire(struct host *host)
 {
@@ -309,8 +311,10 @@ void submit_expire(struct host *host)
             live_leave(host, waiter, true);
         } else if (waiter->deadline_us <= host->now_us) {
             answer_error(host, waiter, overdue_rows[waiter->state].code, overdue_rows[waiter->state].message);
+        } else if (waiter->state == WAITER_FORWARDED) {
+            forward_overdue(host, waiter);
         } else {
-            try_again(host, waiter);
+            arrive_again(host, waiter);
         }
     }
 }

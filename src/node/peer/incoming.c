@@ -6,7 +6,8 @@
 
 #include <string.h>
 
-#define UNIDENTIFIED_MAX 16 /* connections without a hello */
+#define UNIDENTIFIED_MAX 16   /* connections without a hello */
+#define LARGE_BYTES      1024 /* of a request or a reply */
 
 struct incoming {
     struct node *node;
@@ -16,6 +17,8 @@ struct incoming {
     bool accepted;
     bool magic_seen;
     bool reading;
+    bool after_large; /* the last frame was a large request or reply */
+    uint64_t busy_ms; /* since when every read has ended within data, or when that was last reported; 0: it has not */
     LIST_ENTRY(incoming) link;
 };
 
@@ -82,11 +85,18 @@ static bool hello_received(struct incoming *incoming, const struct hello *hello)
     return true;
 }
 
+static bool is_large(const struct wire_frame *frame)
+{
+    if (frame->type == WIRE_FORWARD) return frame->forward.request.body.size >= LARGE_BYTES;
+    return frame->type == WIRE_FORWARD_REPLY && frame->forward_reply.reply.body.size >= LARGE_BYTES;
+}
+
 /* False: the node may not send this; *error says why. */
 static bool frame_received(void *context, const struct wire_frame *frame, struct error *error)
 {
     struct incoming *incoming = context;
     struct host *host = incoming->node->host;
+    incoming->after_large = is_large(frame);
     if (frame->type == WIRE_HELLO) return hello_received(incoming, &frame->hello);
     if (!incoming->accepted) {
         error_set(error, ERROR_BAD_REQUEST, "it sent a message before its hello");
@@ -123,6 +133,23 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
     return true;
 }
 
+/* On a slow link, one read after the other ends within a frame. With TLS it may also end after a large frame, because
+ * only whole records are seen. Small complete frames do not count: a node that no longer leads still sends those. */
+static void report_slow_link(struct incoming *incoming)
+{
+    struct node *node = incoming->node;
+    uint64_t now_ms = net_turn_ms(node->net);
+    bool within_data = net_stream_input(incoming->stream).size > 0 || incoming->after_large;
+    if (!incoming->accepted || !within_data) {
+        incoming->busy_ms = 0;
+    } else if (incoming->busy_ms == 0) {
+        incoming->busy_ms = now_ms;
+    } else if (2 * (now_ms - incoming->busy_ms) >= node->options->settings.heartbeat_ms) {
+        incoming->busy_ms = now_ms;
+        host_peer_arriving(node->host, &incoming->from);
+    }
+}
+
 static void received(void *context)
 {
     struct incoming *incoming = context;
@@ -135,7 +162,10 @@ static void received(void *context)
         memory_free(incoming);
         return;
     }
-    if (ok) return;
+    if (ok) {
+        report_slow_link(incoming);
+        return;
+    }
     if (net_may_log(node->net, &node->peers->gate, NULL))
         log_write(LOG_LEVEL_WARN, "net", "closed the connection of a node, %s%s%s: %s", incoming->from.id,
                   incoming->accepted ? " at " : "", net_stream_name(incoming->stream), error.text);
