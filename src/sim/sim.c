@@ -184,7 +184,8 @@ static uint64_t patience_us(const struct sim *sim)
         if (sim->ledger.taken[i].bytes.size > state) state = sim->ledger.taken[i].bytes.size;
     }
     uint64_t pieces = state / plan->settings.snapshot_chunk_bytes + (state > 0 ? 10 : 0);
-    return 60 * plan->slowest_us + 2 * plan->late_max_us + 2 * trip * (longest + 20 + 2 * pieces);
+    uint64_t transit_us = links_slowest_us(sim, 2 * state + longest * (plan->padding_max + 100));
+    return 60 * plan->slowest_us + 2 * plan->late_max_us + transit_us + 2 * trip * (longest + 20 + 2 * pieces);
 }
 
 static void poll_again(struct sim *sim)

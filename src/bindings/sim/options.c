@@ -220,6 +220,7 @@ static void read_plain_options(lua_State *L, struct sim_options *options)
         {"poison", AT(poison)},
         {"copies", AT(copies)},
         {"late", AT(late)},
+        {"slow_links", AT(slow_links)},
         {"divergence", AT(divergence)},
         {"manual", AT(manual)},
         {"restores", AT(restores)},

@@ -96,10 +96,25 @@ static void lose(struct sim *sim, struct sim_packet *packet, const char *why)
     network_packet_drop(packet);
 }
 
+static size_t payload_size(const struct sim_packet *packet)
+{
+    const struct raft_message *message = &packet->message;
+    if (packet->kind == PACKET_STATE_NOTE) return 0; /* notes are sent at each heartbeat, and would fill a link */
+    if (message->type == RAFT_INSTALL_SNAPSHOT) return message->install_snapshot.chunk.bytes.size;
+    size_t size = packet->body.size, count = message->type == RAFT_APPEND ? message->append.entry_count : 0;
+    for (size_t i = 0; i < count; i++) size += packet->entries[i].payload.bytes.size;
+    return size;
+}
+
 static void push_packet(struct sim *sim, struct sim_packet *packet, bool calm)
 {
     uint64_t delay = draw_between(sim, STREAM_NETWORK, sim->plan.latency_min_us, sim->plan.latency_max_us);
-    if (!calm && chance(sim, STREAM_NETWORK, sim->plan.late)) delay += draw(sim, STREAM_NETWORK, sim->plan.late_max_us);
+    if (!links_carry(sim, packet->from, packet->to, payload_size(packet), &delay)) {
+        lose(sim, packet, "queue full");
+        return;
+    }
+    if (!calm && chance(sim, STREAM_NETWORK, sim->plan.late))
+        delay += draw(sim, STREAM_NETWORK, sim->plan.late_max_us - sim->plan.backlog_max_us);
     if (delay > sim->plan.election_us) COVER(sim, late);
     world_push(&sim->world, delay, EVENT_DELIVER, packet->to)->data = packet;
 }
@@ -492,6 +507,7 @@ void network_break(struct sim *sim, unsigned a, unsigned b)
     if (!*connection(sim, a, b)) return;
     COVER(sim, resets);
     *connection(sim, a, b) = false;
+    links_reset(sim, a, b);
     notice_loss_later(sim, a, b);
     notice_loss_later(sim, b, a);
     network_dial_soon(&sim->nodes[a]);
@@ -515,6 +531,7 @@ void network_node_died(struct sim_node *node)
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         if (n == node->number || !*connection(sim, n, node->number)) continue;
         *connection(sim, n, node->number) = false;
+        links_reset(sim, n, node->number);
         notice_loss_later(sim, n, node->number);
         network_dial_soon(&sim->nodes[n]);
     }

@@ -73,7 +73,16 @@ struct raft_status node_status(const struct sim_node *node); /* the node must be
 
 /* ---- network.c ---- */
 
+/* One direction between two nodes (links.c). */
+struct sim_link {
+    uint64_t bytes_per_timeout; /* what it carries in an election timeout; 0: any amount */
+    uint64_t free_us;           /* when its last packet has arrived */
+    uint64_t busy_until_us;     /* when its last packet with a payload has arrived */
+    bool reporting;             /* an ARRIVING event is scheduled */
+};
+
 struct sim_network {
+    struct sim_link links[SIM_NODES_MAX][SIM_NODES_MAX];     /* [from][to] */
     bool open[SIM_NODES_MAX][SIM_NODES_MAX];                 /* connections between processes: [lower][higher] */
     bool blocked[SIM_NODES_MAX][SIM_NODES_MAX];              /* [from][to] */
     uint64_t refused_until_us[SIM_NODES_MAX][SIM_NODES_MAX]; /* connections are refused, although both nodes run */
@@ -97,6 +106,15 @@ void network_heal(struct sim *sim, unsigned a, unsigned b);                     
 void network_node_died(struct sim_node *node);
 void network_move(struct sim_node *node);      /* gives a node that is down another address */
 void network_dial_soon(struct sim_node *node); /* dials every wanted node without a connection */
+
+/* ---- links.c ---- */
+
+void links_draw(struct sim *sim);
+/* Puts a packet with that payload on a link, and adds the time that it waits and travels to its latency in *delay_us.
+ * Returns false if the sender's queue is full, and the packet is lost. */
+bool links_carry(struct sim *sim, unsigned from, unsigned to, size_t bytes, uint64_t *delay_us);
+void links_reset(struct sim *sim, unsigned a, unsigned b);      /* a new connection begins with empty queues */
+uint64_t links_slowest_us(const struct sim *sim, size_t bytes); /* how long these bytes take on the slowest link */
 
 /* ---- policy.c ---- */
 

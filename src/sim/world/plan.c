@@ -274,6 +274,7 @@ void plan_draw(struct sim *sim)
     draw_deploys(sim);
     draw_sluggish(sim);
     draw_clocks(sim);
+    links_draw(sim);
     calm_down(plan, sim->options.trim.calm);
     plan->settings.state_bytes_max = sim->options.state_bytes_max;
     plan->settings.compare_states = 0; /* the checks compare all states; the extension turns this on to test it */

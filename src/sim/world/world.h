@@ -15,6 +15,7 @@
     X(TURN, node_on_turn, true)             /* the end of a turn of the node's loop */ \
     X(TIMER, node_on_timer, true) \
     X(DELIVER, network_on_deliver, true)    /* a packet arrives */ \
+    X(ARRIVING, links_on_arriving, true)    /* a part of a packet arrives on a slow link */ \
     X(CONNECT, network_on_connect, false)   /* a node dials another */ \
     X(HELLO, network_on_hello, false)       /* a node repeats its hello on an open connection */ \
     X(PEER_LOST, network_on_peer_lost, true) /* a node notices a broken connection */ \
@@ -77,6 +78,7 @@ enum sim_stream {
     STREAM_COPIES,
     STREAM_DIVERGENCE,
     STREAM_BLACKOUTS,
+    STREAM_LINKS,
     STREAMS
 };
 
@@ -141,9 +143,10 @@ struct sim_plan {
     /* network */
     uint64_t latency_min_us, latency_max_us;
     unsigned drop, duplicate, late; /* permille */
-    uint64_t late_max_us;
-    unsigned reset_in_hello; /* permille */
-    bool cut_in_flight;      /* a partition also stops packets under way */
+    uint64_t late_max_us;           /* includes backlog_max_us */
+    uint64_t backlog_max_us;        /* how long a packet may wait and travel on a slow link; 0: no link is slow */
+    unsigned reset_in_hello;        /* permille */
+    bool cut_in_flight;             /* a partition also stops packets under way */
     /* disk */
     uint64_t write_min_us, write_max_us, report_max_us;
     unsigned slow_write;  /* permille */
