@@ -139,7 +139,7 @@ return {
     "if (ON && raft->role == RAFT_LEADER) return ERROR_OK; ...",
     "assert(!raft->gate.refused);", "if (!ON) ..." },
   { "stalled_disk_campaigns", "a server whose disk does not answer obeys a TimeoutNow",
-    "if (stalls(raft)) return ERROR_OK;", "if (!ON) ..." },
+    "if (message->timeout_now.stalled ? raft_gate_stalled(raft) : stalls(raft)) return ERROR_OK;", "if (!ON) ..." },
   { "stalled_disk_leads", "a leader whose disk does not answer leads on",
     "if ((!stalled && !slower) || host->now_us < monitor->transfer_us) return;", "... if (ON) return;" },
   { "apply_not_durable", "a committed entry is applied before it is durable here",
