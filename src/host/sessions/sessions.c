@@ -91,6 +91,7 @@ bool kept_read(struct slice bytes, struct kept *kept)
     if (bytes.size < KEPT_HEAD || !error_from_number(get_u16(bytes.data + 16), &kept->code)) return false;
     kept->command_hash = get_u64(bytes.data);
     kept->inputs_hash = get_u64(bytes.data + 8);
+    kept->outline_digest = 0;
     kept->reply = slice_of(bytes.data + KEPT_HEAD, bytes.size - KEPT_HEAD);
     return true;
 }
@@ -293,7 +294,10 @@ static uint64_t command_hash(const struct raft_entry *entry)
 static bool is_retry(const struct raft_entry *entry, const struct kept *kept)
 {
     bool same_inputs = kept->inputs_hash != 0 && kept->inputs_hash == entry->provenance.inputs_hash;
-    return same_inputs || kept->command_hash == command_hash(entry);
+    uint64_t first = kept->outline_digest;
+    bool same_outline =
+        first != 0 && provenance_digest(entry->provenance.outline, first, entry->payload.bytes) == first;
+    return same_inputs || same_outline || kept->command_hash == command_hash(entry);
 }
 
 static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code, struct buffer *reply)
@@ -402,6 +406,8 @@ void sessions_keep(struct sessions *sessions, const struct settings *settings, c
     if (keyed) {
         uint8_t name[KEY_NAME_SIZE];
         name_of(entry, name);
+        uint64_t outline = entry->provenance.outline;
+        kept.outline_digest = provenance_digest(outline, outline, entry->payload.bytes);
         keys_add(&sessions->keys, settings, name, &kept, entry->seed);
         return;
     }
