@@ -12,6 +12,7 @@ struct net_turn_times {
     uint64_t end_us, slept_us;      /* the end of the last turn, and the total time slept until then */
     uint64_t window_us;             /* when the current window began */
     uint64_t longest_us, before_us; /* in this window and the previous one */
+    uint64_t served_us;             /* the sum of all turns, of which a long one counts only in part */
 };
 
 struct net {
@@ -25,9 +26,33 @@ struct net {
     TAILQ_HEAD(, deferred) deferred;
     struct net_counters counters;
     struct net_turn_times turn_times;
+    struct net_usage usage;
+    LIST_HEAD(, net_stream) holders; /* the clients' streams that hold more than a few bytes */
+    struct net_stream *appending;    /* its owner may have appended output since it was counted; null: none */
+    bool frugal;
     bool again;          /* net_request_turn */
     struct buffer plain; /* a stream's decrypted input, while its owner reads it */
     uint8_t *scratch;    /* input memory for all streams that have no unconsumed input */
+};
+
+/* Shared output in a stream's backlog (shared.c). */
+struct piece {
+    struct piece *next;
+    struct net_shared *shared;
+    size_t sent;         /* bytes that the stream has taken */
+    struct buffer after; /* the stream's own output that follows */
+};
+
+/* What usage.c knows about a stream. */
+struct stream_usage {
+    enum net_tracking tracking;
+    size_t counted, charged; /* its parts of net->usage */
+    bool excused;
+    bool holds; /* it is in net->holders */
+    LIST_ENTRY(net_stream) link;
+    uint64_t progress_ms; /* of its last progress, on the clock of stalls */
+    size_t moved;         /* bytes sent or received since then */
+    size_t flight_left;   /* unsent bytes of `flight` when they were last looked at */
 };
 
 struct net_stream {
@@ -48,10 +73,14 @@ struct net_stream {
 
     struct tls *tls; /* null: not encrypted */
     bool tls_failed;
-    struct buffer plain;  /* gathered in this turn, to be encrypted into `output` */
-    struct buffer output; /* gathered in this turn */
-    struct buffer flight; /* output that the system could not take at once */
-    bool writing;         /* `flight` is being written */
+    struct buffer plain;                    /* gathered in this turn, to be encrypted into `output` */
+    struct buffer output;                   /* gathered in this turn */
+    struct buffer flight;                   /* output that the system could not take at once */
+    bool writing;                           /* `flight` is being written */
+    struct piece *first_piece, *last_piece; /* the backlog, which follows `plain` and `output` */
+    size_t backlog_shared;                  /* shared bytes of the backlog that are not taken yet */
+    size_t backlog_own;                     /* the bytes after each piece but the last */
+    struct stream_usage usage;
     bool reading;
     bool want_drained;
     bool ended;     /* the other side sends no more */
@@ -68,7 +97,19 @@ struct net_stream {
 struct net_stream *stream_new(struct net *net);
 /* Once connected or accepted: names the stream, sets options, starts reading. */
 int stream_begin(struct net_stream *stream);
-void streams_flush(struct net *net); /* writes the output of all streams */
+void streams_flush(struct net *net);                          /* writes the output of all streams */
+int stream_descriptor(const struct net_stream *stream);       /* returns -1 once the stream is closed */
+void stream_fail(struct net_stream *stream, const char *why); /* closes the stream, and tells its owner */
+
+/* Moves the next part of the backlog, which must not be empty, to `out`. */
+void backlog_take(struct net_stream *stream, struct buffer *out);
+void backlog_clear(struct net_stream *stream);
+/* Returns the stream's share of the backlog's shared memory, which is divided equally among its users. */
+size_t backlog_share(const struct net_stream *stream);
+
+void usage_count(struct net_stream *stream);               /* call it when the stream's buffers have changed */
+void usage_moved(struct net_stream *stream, size_t bytes); /* so many bytes were sent or received */
+void usage_note_flight(struct net_stream *stream);         /* notes how much of `flight` the system has taken */
 
 /* Writes the "host:port" of a socket address. */
 void net_address_name(const struct sockaddr *address, char *name, size_t size);

@@ -147,6 +147,51 @@ void net_stream_close(struct net_stream *stream);
 void net_stream_finish(struct net_stream *stream);
 void net_shed(struct net *net); /* closes the stream that has been finishing for the longest time, if any */
 
+/* ---- output that many streams share ---- */
+
+struct net_shared;
+
+/* Takes the memory of `bytes`, and leaves that buffer empty. The caller gets one reference. */
+struct net_shared *net_shared_new(struct net *net, struct buffer *bytes);
+struct slice net_shared_bytes(const struct net_shared *shared);
+void net_shared_unref(struct net_shared *shared); /* null is allowed */
+/* Appends the bytes to the stream's output without copying them. The stream keeps a reference until it has sent them.
+ */
+void net_stream_send_shared(struct net_stream *stream, struct net_shared *shared);
+
+/* ---- the memory of streams ---- */
+
+enum net_tracking {
+    NET_UNTRACKED, /* the default: the stream's owner bounds its memory */
+    NET_COUNTED,   /* the stream's memory counts in net_usage */
+    NET_CLIENT,    /* it counts, and net_reclaim may close the stream */
+};
+
+/* In bytes. */
+struct net_usage {
+    size_t held;    /* by the tracked streams, including what is charged to them; shared output counts once */
+    size_t charged; /* the sum of net_stream_charge */
+};
+
+/* Which streams net_reclaim closes. */
+struct net_reclaim {
+    size_t bytes;        /* it stops when it has freed so many */
+    uint64_t stalled_ms; /* it spares streams that have made progress within this time */
+    bool only_charged;   /* it considers only the bytes of net_stream_charge */
+};
+
+void net_stream_track(struct net_stream *stream, enum net_tracking tracking);
+/* Sets how many bytes the owner holds or has reserved for this stream, which cover its unconsumed input. An `excused`
+ * stream waits for its owner, so it does not count as stalled unless it has unsent output. */
+void net_stream_charge(struct net_stream *stream, size_t bytes, bool excused);
+void net_stream_trim(struct net_stream *stream); /* frees the empty buffers that it keeps for later use */
+struct net_usage net_usage(struct net *net);
+/* While the loop is frugal, a client's stream reads small pieces, unless memory is reserved for its input. */
+void net_set_frugal(struct net *net, bool frugal);
+/* Closes clients' streams, also finishing ones, beginning with those that have held most for the longest time without
+ * progress. Progress is to send or receive a 32nd of the bytes held. Calls their `closed`, and returns their number. */
+size_t net_reclaim(struct net *net, const struct net_reclaim *rule);
+
 /* ---- listeners ---- */
 
 /* The callee owns the stream and must bind it now. */

@@ -16,6 +16,7 @@
 
 #define KEEP_CAPACITY_MAX (64 * 1024) /* larger buffers are freed when they are empty */
 #define READ_MORE         (64 * 1024)
+#define FRUGAL_READ       (16 * 1024)
 #define KEEPALIVE_SECONDS 60
 #define LINGER_MS         2000
 #define FINISH_MS_MAX     30000
@@ -42,8 +43,7 @@ const char *net_stream_name(const struct net_stream *stream)
     return stream->name;
 }
 
-/* Returns -1 once the stream is closed. */
-static int stream_descriptor(const struct net_stream *stream)
+int stream_descriptor(const struct net_stream *stream)
 {
     uv_os_fd_t descriptor = -1;
     (void)uv_fileno((const uv_handle_t *)&stream->tcp, &descriptor);
@@ -97,6 +97,10 @@ void net_stream_close(struct net_stream *stream)
     if (stream == NULL || stream->closing) return;
     stream->closing = true;
     dirty_remove(stream);
+    backlog_clear(stream);
+    net_stream_charge(stream, 0, false);
+    usage_count(stream);
+    if (stream->net->appending == stream) stream->net->appending = NULL;
     if (stream->finishing) TAILQ_REMOVE(&stream->net->finishing, stream, in_finishing);
     if (stream->linger != NULL) {
         stream->linger->data = stream->linger;
@@ -132,6 +136,7 @@ void net_stream_finish(struct net_stream *stream)
     TAILQ_INSERT_TAIL(&stream->net->finishing, stream, in_finishing);
     net_stream_bind(stream, &finishing_events, stream);
     net_stream_consume(stream, net_stream_input(stream).size);
+    net_stream_charge(stream, 0, false);
     net_stream_set_ack_timeout(stream, FINISH_MS_MAX);
     net_stream_resume(stream);
     net_stream_output(stream);
@@ -152,7 +157,7 @@ static void all_sent(struct net_stream *stream)
     if (uv_shutdown(&stream->shutdown, (uv_stream_t *)&stream->tcp, linger) != 0) net_stream_close(stream);
 }
 
-static void stream_fail(struct net_stream *stream, const char *why)
+void stream_fail(struct net_stream *stream, const char *why)
 {
     assert(!stream->closing);
     const struct net_stream_events *events = stream->events;
@@ -176,6 +181,19 @@ struct slice net_stream_input(const struct net_stream *stream)
     return slice_of(stream->rest.data + stream->rest_start, stream->rest.size - stream->rest_start);
 }
 
+/* A client must not keep the memory of a large request by sending the first byte of another. */
+static void shrink_rest(struct net_stream *stream)
+{
+    struct slice left = net_stream_input(stream);
+    if (stream->rest.capacity <= NET_SCRATCH_SIZE || left.size > stream->rest.capacity / 8) return;
+    struct buffer smaller = {0};
+    buffer_append_slice(&smaller, left);
+    buffer_deinit(&stream->rest);
+    stream->rest = smaller;
+    stream->rest_start = 0;
+    usage_count(stream);
+}
+
 void net_stream_consume(struct net_stream *stream, size_t size)
 {
     assert(size <= net_stream_input(stream).size);
@@ -185,6 +203,9 @@ void net_stream_consume(struct net_stream *stream, size_t size)
     } else if ((stream->rest_start += size) == stream->rest.size) {
         stream->rest_start = 0;
         trim(stream, &stream->rest);
+        usage_count(stream);
+    } else if (size > 0 && stream->usage.tracking == NET_CLIENT) {
+        shrink_rest(stream);
     }
 }
 
@@ -208,12 +229,14 @@ static void alloc_input(uv_handle_t *handle, size_t suggested, uv_buf_t *memory)
     struct net_stream *stream = handle->data;
     if (stream->rest.size == 0 || stream->tls != NULL) {
         *memory = uv_buf_init((char *)stream->net->scratch, NET_SCRATCH_SIZE);
-        return;
+    } else {
+        compact_rest(stream);
+        buffer_reserve(&stream->rest, READ_MORE);
+        memory->base = (char *)stream->rest.data + stream->rest.size;
+        memory->len = stream->rest.capacity - stream->rest.size;
     }
-    compact_rest(stream);
-    buffer_reserve(&stream->rest, READ_MORE);
-    memory->base = (char *)stream->rest.data + stream->rest.size;
-    memory->len = stream->rest.capacity - stream->rest.size;
+    bool reserved = stream->usage.charged > stream->rest.size + 2 * FRUGAL_READ;
+    if (stream->net->frugal && stream->usage.tracking == NET_CLIENT && !reserved) memory->len = FRUGAL_READ;
 }
 
 /* Copies what the owner left in the scratch memory. */
@@ -222,6 +245,7 @@ static void keep_rest(struct net_stream *stream)
     struct slice left = stream->fresh;
     stream->fresh = slice_of(NULL, 0);
     if (left.size > 0 && !stream->closing) buffer_append_slice(&stream->rest, left);
+    usage_count(stream);
 }
 
 /* Ends a stream whose TLS has failed. The owner is notified at once; the other side gets the alert in the output. */
@@ -273,6 +297,7 @@ static void stream_received(uv_stream_t *tcp, ssize_t count, const uv_buf_t *mem
     net->counters.reads++;
     net->counters.read_bytes += (uint64_t)count;
     stream->active_ms = net_turn_ms(net);
+    usage_moved(stream, (size_t)count);
     if (stream->tls != NULL) {
         if (!decrypt(stream, slice_of(memory->base, (size_t)count))) return;
     } else if (stream->rest.size == 0) {
@@ -362,6 +387,11 @@ struct buffer *net_stream_output(struct net_stream *stream)
         stream->dirty = true;
         TAILQ_INSERT_TAIL(&stream->net->dirty, stream, in_dirty);
     }
+    if (stream->net->appending != stream && !stream->closing) {
+        if (stream->net->appending != NULL) usage_count(stream->net->appending);
+        stream->net->appending = stream;
+    }
+    if (stream->last_piece != NULL) return &stream->last_piece->after;
     return stream->tls != NULL ? &stream->plain : &stream->output;
 }
 
@@ -372,7 +402,9 @@ void net_stream_want_drained(struct net_stream *stream)
 
 size_t net_stream_queued(const struct net_stream *stream)
 {
-    return stream->plain.size + stream->output.size + stream->flight.size;
+    size_t queued = stream->plain.size + stream->output.size + stream->flight.size;
+    if (stream->last_piece == NULL) return queued;
+    return queued + stream->backlog_shared + stream->backlog_own + stream->last_piece->after.size;
 }
 
 static void count_write(struct net_stream *stream, size_t size)
@@ -381,6 +413,7 @@ static void count_write(struct net_stream *stream, size_t size)
     counters->writes++;
     counters->write_bytes += size;
     if (size > 0) stream->active_ms = net_turn_ms(stream->net);
+    usage_moved(stream, size);
     if (stream->written_turn != counters->turns) stream->written_in_turn = 0;
     stream->written_turn = counters->turns;
     if (++stream->written_in_turn > counters->writes_per_turn_max)
@@ -405,8 +438,10 @@ static void written(uv_write_t *write, int status)
     }
     stream->net->counters.write_bytes += stream->flight.size;
     stream->active_ms = net_turn_ms(stream->net);
+    usage_note_flight(stream);
     trim(stream, &stream->flight);
-    if (stream->plain.size > 0 || stream->output.size > 0 || stream->finishing)
+    usage_count(stream);
+    if (net_stream_queued(stream) > 0 || stream->finishing)
         net_stream_output(stream); /* sends the rest at the end of this turn */
     else
         notify_drained(stream);
@@ -424,31 +459,43 @@ static void write_later(struct net_stream *stream, size_t done)
     bytes.len = stream->flight.size;
     int status = uv_write(&stream->write, (uv_stream_t *)&stream->tcp, &bytes, 1, written);
     count_write(stream, 0);
+    stream->usage.flight_left = stream->flight.size;
     if (status != 0) stream_fail(stream, uv_strerror(status));
+}
+
+/* Sends the gathered output, with the next part of the backlog. Returns false unless the system has taken all of it. */
+static bool send_output(struct net_stream *stream)
+{
+    if (stream->first_piece != NULL) backlog_take(stream, stream->tls != NULL ? &stream->plain : &stream->output);
+    if (stream->tls != NULL) {
+        tls_encrypt(stream->tls, &stream->plain, &stream->output);
+        if (stream->plain.size == 0 && stream->usage.tracking != NET_UNTRACKED) trim(stream, &stream->plain);
+        if (stream->finishing && stream->plain.size == 0 && stream->first_piece == NULL)
+            tls_end(stream->tls, &stream->output);
+    }
+    if (stream->output.size == 0) return true;
+    uv_buf_t bytes = {.base = (char *)stream->output.data, .len = stream->output.size};
+    int result = uv_try_write((uv_stream_t *)&stream->tcp, &bytes, 1);
+    if (result < 0 && result != UV_EAGAIN) {
+        stream_fail(stream, uv_strerror(result));
+        return false;
+    }
+    size_t done = result < 0 ? 0 : (size_t)result;
+    count_write(stream, done);
+    if (done < stream->output.size) {
+        write_later(stream, done);
+        return false;
+    }
+    trim(stream, &stream->output);
+    return true;
 }
 
 static void flush(struct net_stream *stream)
 {
     if (stream->writing) return; /* `written` flushes again */
-    if (stream->tls != NULL) {
-        tls_encrypt(stream->tls, &stream->plain, &stream->output);
-        if (stream->finishing && stream->plain.size == 0) tls_end(stream->tls, &stream->output);
-    }
-    if (stream->output.size > 0) {
-        uv_buf_t bytes = {.base = (char *)stream->output.data, .len = stream->output.size};
-        int result = uv_try_write((uv_stream_t *)&stream->tcp, &bytes, 1);
-        if (result < 0 && result != UV_EAGAIN) {
-            stream_fail(stream, uv_strerror(result));
-            return;
-        }
-        size_t done = result < 0 ? 0 : (size_t)result;
-        count_write(stream, done);
-        if (done < stream->output.size) {
-            write_later(stream, done);
-            return;
-        }
-        trim(stream, &stream->output);
-    }
+    do {
+        if (!send_output(stream)) return;
+    } while (stream->first_piece != NULL && stream->plain.size == 0);
     if (stream->finishing)
         all_sent(stream);
     else if (stream->plain.size == 0) /* otherwise the other side has yet to authenticate */
@@ -460,5 +507,6 @@ void streams_flush(struct net *net)
     for (struct net_stream *stream; (stream = TAILQ_FIRST(&net->dirty)) != NULL;) {
         dirty_remove(stream);
         flush(stream);
+        usage_count(stream);
     }
 }
