@@ -127,7 +127,7 @@ describe("settings", function()
   it("both limits of each are accepted and one past them is refused, with the limits in the text", function()
     local dependent = { heartbeat_ms = true, election_timeout_ms = true, append_bytes_max = true,
       entry_bytes_max = true, frame_bytes_max = true, peer_queue_bytes_max = true, uncommitted_bytes_max = true,
-      waiting_bytes_max = true, command_memory_max = true, block_bytes_max = true, session_timeout_ms = true }
+      client_memory_max = true, command_memory_max = true, block_bytes_max = true, session_timeout_ms = true }
     for _, row in ipairs(rows) do
       for _, value in ipairs { row.min, row.max } do
         local made, code, text = base.settings { [row.name] = value }
@@ -171,7 +171,7 @@ describe("settings", function()
     assert.equal(3600000 * 2, base.settings { session_timeout_ms = "2h" }.session_timeout_ms)
     for text, number in pairs { ["64MiB"] = 64 << 20, ["70000KiB"] = 70000 << 10, ["100000000B"] = 100000000,
       ["3GiB"] = 3 << 30 } do
-      assert.equal(number, base.settings { waiting_bytes_max = text }.waiting_bytes_max, text)
+      assert.equal(number, base.settings { client_memory_max = text }.client_memory_max, text)
     end
     assert.equal(1 << 40, base.settings { snapshot_log_bytes = "1TiB" }.snapshot_log_bytes)
     for text, number in pairs { ["true"] = 1, on = 1, ["1"] = 1, ["false"] = 0, off = 0, default = 0 } do
@@ -179,7 +179,7 @@ describe("settings", function()
     end
     -- what could be two things, or a unit of something else, is refused and says which there are
     for name, texts in pairs {
-      waiting_bytes_max = { "64MB", "64M", "64mib", "64 MiB", "64k", "1s", "on", "MiB", "0.5GiB" },
+      client_memory_max = { "64MB", "64M", "64mib", "64 MiB", "64k", "1s", "on", "MiB", "0.5GiB" },
       request_timeout_ms = { "5m", "5 s", "5S", "5sec", "1KiB", "true", "s", "1s1", "18446744073709551616",
         "18446744073709551615s", "Default" },
       waiting_requests_max = { "5k", "5s", "5B", "true" }, follower_reads = { "yes", "True", "1s" } } do
@@ -191,7 +191,7 @@ describe("settings", function()
       end
     end
     assert.matches("or with a unit: ms, s, min, h, d$", select(3, base.settings { request_timeout_ms = "5m" }))
-    assert.matches("or with a unit: B, KiB, MiB, GiB, TiB$", select(3, base.settings { waiting_bytes_max = "5M" }))
+    assert.matches("or with a unit: B, KiB, MiB, GiB, TiB$", select(3, base.settings { client_memory_max = "5M" }))
     for _, text in ipairs { "", " 1", "1 ", "-1", "+1", "0x10", "1e3", "1.5", "ten", "99999999999999999999999" } do
       local made, code, why = base.settings { election_timeout_ms = text }
       assert.is_nil(made, text)
@@ -216,7 +216,7 @@ describe("settings", function()
     { { peer_queue_bytes_max = 2097152 }, "peer_queue_bytes_max is 2097152",
       { peer_queue_bytes_max = 2097152 + 4096 } },
     { { uncommitted_bytes_max = 4096 }, "uncommitted_bytes_max is 4096", { uncommitted_bytes_max = 2097152 + 4096 } },
-    { { waiting_bytes_max = 65536 }, "waiting_bytes_max is 65536", { waiting_bytes_max = 2097152 + 4096 } },
+    { { client_memory_max = 65536 }, "client_memory_max is 65536", { client_memory_max = 2097152 + 4096 } },
     { { command_memory_max = 1048576 }, "command_memory_max is 1048576", { command_memory_max = 16777216 } },
     { { session_timeout_ms = 4999 }, "session_timeout_ms is 4999: it must be at least 5000",
       { session_timeout_ms = 5000 } },
@@ -231,9 +231,9 @@ describe("settings", function()
   end
 
   it("what people read of a value is what they may write, exactly", function()
-    assert.equal("64MiB", base.setting_text("waiting_bytes_max", 64 << 20))
-    assert.equal("1025KiB", base.setting_text("waiting_bytes_max", 1025 << 10))
-    assert.equal("1000001", base.setting_text("waiting_bytes_max", 1000001))
+    assert.equal("64MiB", base.setting_text("client_memory_max", 64 << 20))
+    assert.equal("1025KiB", base.setting_text("client_memory_max", 1025 << 10))
+    assert.equal("1000001", base.setting_text("client_memory_max", 1000001))
     assert.equal("1500ms", base.setting_text("request_timeout_ms", 1500))
     assert.equal("90s", base.setting_text("request_timeout_ms", 90000))
     assert.equal("1d", base.setting_text("session_timeout_ms", 86400000))

@@ -56,7 +56,7 @@ describe("moonclave config", function()
     local c <close> = cluster.new { flags = FAST }
     c:launch("n1", "n3")
     local file = c.folder .. "/n2.lua"
-    cluster.write_file(file, 'return { http_idle_ms = "30s", waiting_bytes_max = "1GiB", session_window = 99 }')
+    cluster.write_file(file, 'return { http_idle_ms = "30s", client_memory_max = "1GiB", session_window = 99 }')
     local ordinary = c.arguments
     function c:arguments(name, extra) -- n2 alone has a file, and a flag that is the cluster's
       if name ~= "n2" then return ordinary(self, name, extra) end
@@ -82,7 +82,7 @@ describe("moonclave config", function()
     assert.is_truthy(text:find "\nhttp_idle_ms +30s +1min +100ms%.%.1h +file\n")
     assert.is_truthy(text:find "\nclients_max +20000 +20000 +1%.%.1000000 +default\n")
     local changed = done(c, "n2", "list", "--changed")
-    assert.is_truthy(changed:find "\nwaiting_bytes_max +1GiB +256MiB")
+    assert.is_truthy(changed:find "\nclient_memory_max +1GiB +%d+MiB")
     assert.is_nil(changed:find("clients_max", 1, true))
     local all = json(done(c, "n1", "list", "--json"))
     assert.are.equal("n1", all.id)
@@ -185,7 +185,7 @@ describe("flags and files", function()
     assert.are.same({ 400, 1024, 1 }, { value(c, "n1", "election_timeout_ms"), value(c, "n1", "http_body_bytes_max"),
       value(c, "n1", "follower_reads") })
     assert.are.equal("flag", json(done(c, "n1", "get", "snapshot_log_bytes", "--json")).source)
-    local text = expect.exit(2, cluster.execute(cluster.program, { "start", "--id=n1", "--waiting-bytes-max=64MB" }))
+    local text = expect.exit(2, cluster.execute(cluster.program, { "start", "--id=n1", "--client-memory-max=64MB" }))
     assert.is_truthy(text:find("or with a unit: B, KiB, MiB, GiB, TiB", 1, true), text)
   end)
 end)

@@ -115,7 +115,7 @@ end)
 
 describe("a worker", function()
   cluster.it("that is killed fails what it has begun, and leaves the rest to its successor", function()
-    local c <close> = node { "--api-stall-ms=10min", "--waiting-bytes-max=4MiB" }
+    local c <close> = node { "--api-stall-ms=10min", "--client-memory-max=8MiB" }
     local first = pid(c:start())
     local begun = while_waiting(c, function()
       uv.kill(first, "sigstop")

@@ -37,7 +37,7 @@ local function resident_bytes(c) return tonumber(c:status "n1":match '"resident_
 describe("the Redis port of one node", function()
   local c
   setup(function()
-    cluster.run(function() c = start(1, { "--command-steps-max=1000000", "--client-queue-bytes-max=1MiB" }) end)
+    cluster.run(function() c = start(1, { "--command-steps-max=1000000", "--client-memory-max=8MiB" }) end)
   end)
   teardown(function() cluster.run(function() c:stop "n1" c:close() end) end)
 
@@ -264,7 +264,7 @@ describe("the Redis port of one node", function()
     assert.same({ "punsubscribe", "n[a-e]*", 1 }, reader:call "PUNSUBSCRIBE")
     assert.same({ "news", 1, "other", 0 }, writer:call("PUBSUB", "NUMSUB", "news", "other"))
     cluster.eventually("it is dropped", function() return writer:call("PUBLISH", "news", ("m"):rep(1 << 20)) == 0 end)
-    assert.matches("closed a subscriber.*client_queue_bytes_max", c:log "n1")
+    assert.matches("closed a subscriber.*client_memory_max", c:log "n1")
     writer:close()
   end)
 end)

@@ -155,8 +155,7 @@ struct net_shared;
 struct net_shared *net_shared_new(struct net *net, struct buffer *bytes);
 struct slice net_shared_bytes(const struct net_shared *shared);
 void net_shared_unref(struct net_shared *shared); /* null is allowed */
-/* Appends the bytes to the stream's output without copying them. The stream keeps a reference until it has sent them.
- */
+/* Appends the bytes to the stream's output without copying them. The stream keeps a reference until they are sent. */
 void net_stream_send_shared(struct net_stream *stream, struct net_shared *shared);
 
 /* ---- the memory of streams ---- */

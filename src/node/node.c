@@ -323,6 +323,7 @@ enum exit_status node_run(const struct node_options *options)
     struct buffer bundle = {0};
     struct error error;
     if (options->log_level != NULL) (void)log_level_from_name(options->log_level, &log_threshold);
+    settings_fit_memory(&own.settings, &own.sources, memory_limit_bytes(""));
     log_node = options->id;
     log_as_json = options->log_json;
     output_start(options->data);

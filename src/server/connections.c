@@ -2,9 +2,13 @@
  * See connections.h.
  *
  * When the node has clients_max connections, a new one evicts the connection that has been idle for longest, if that is
- * at least IDLE_MS. Otherwise RESERVED more are accepted, but only for operators' requests. So clients, idle or busy,
- * cannot keep out `health`, /readyz or `remove`. The purpose of a reserved connection is unknown until its first
- * request, so an idle one is evicted at once. With a secret, so is any unauthenticated connection.
+ * at least IDLE_MS. With a secret, an idle unauthenticated connection is evicted at once. Otherwise the new connection
+ * becomes one of RESERVED more, which serve only the short requests of operators. For any other request it must take
+ * the place of a client with a lower role.
+ *
+ * The role of a new connection is unknown until its first request. So it is always accepted: if all reserved
+ * connections are taken, the least important one is evicted. No client can thus keep out `health`, /healthz or
+ * `token --revoke`. The unix socket is not subject to the limit at all.
  *
  * Connections between nodes are not counted here, and are never evicted.
  */
@@ -28,52 +32,101 @@ size_t server_clients_max(const struct server *server)
     return setting < server->connections.files_max ? setting : server->connections.files_max;
 }
 
-static struct connection *longest_idle(const struct server *server, bool reserved, bool only_anonymous)
+size_t server_sockets_max(const struct server *server)
+{
+    return server_clients_max(server) + server->connections.spare_max;
+}
+
+static bool is_full(const struct server *server)
+{
+    return server->metrics.clients - server->connections.reserved >= server_clients_max(server);
+}
+
+static struct connection *longest_idle(const struct server *server, bool only_anonymous)
 {
     struct connection *longest = NULL, *at;
     LIST_FOREACH (at, &server->connections.all, link) {
-        if (at->reserved != reserved || (only_anonymous && !connection_is_anonymous(at)) || at->type->is_busy(at))
-            continue;
-        if (longest == NULL || net_stream_active_ms(at->stream) < net_stream_active_ms(longest->stream)) longest = at;
+        if (at->reserved || (only_anonymous && !connection_is_anonymous(at)) || at->type->is_busy(at)) continue;
+        if (longest == NULL || net_stream_active_ms(at->stream) <= net_stream_active_ms(longest->stream)) longest = at;
     }
     return longest;
 }
 
-/* Closes one of the reserved connections, or one of the others. Returns false if none may be closed. */
-static bool evict(struct server *server, bool reserved)
+/* Closes an idle connection that is not reserved. Returns false if none may be closed. */
+static bool evict_idle(struct server *server)
 {
     uint64_t now_ms = net_turn_ms(server->net);
-    struct connection *victim = auth_required(server) ? longest_idle(server, reserved, true) : NULL;
-    if (victim == NULL && reserved) {
-        victim = longest_idle(server, true, false);
-    } else if (victim == NULL && now_ms >= server->connections.next_evict_ms) {
+    struct connection *victim = auth_required(server) ? longest_idle(server, true) : NULL;
+    if (victim == NULL && now_ms >= server->connections.next_evict_ms) {
         /* The time is kept, so that a burst of new clients does not cost one search each. */
-        victim = longest_idle(server, false, false);
+        victim = longest_idle(server, false);
         server->connections.next_evict_ms = (victim != NULL ? net_stream_active_ms(victim->stream) : now_ms) + IDLE_MS;
         if (now_ms < server->connections.next_evict_ms) return false;
     }
-    if (victim == NULL) return false;
-    size_t before = server->metrics.clients;
-    victim->type->close(victim);
-    assert(server->metrics.clients == before - 1);
-    return true;
+    if (victim != NULL) victim->type->close(victim);
+    return victim != NULL;
+}
+
+/* A higher role is more important, and within a role a connection that is busy. A reserved connection that has not
+ * shown its role yet may be an operator's, so it ranks just below those. Without a secret, all have the same role. */
+static unsigned importance(const struct connection *connection)
+{
+    unsigned busy = connection->type->is_busy(connection);
+    if (!auth_required(connection->server)) return busy;
+    if (connection->reserved && !connection->asked && connection_is_anonymous(connection)) return 3 * ROLE_OPERATE - 1;
+    return 3 * connection->principal.access.role + busy;
+}
+
+/* Among the reserved connections, or among the others, returns the least important one. Of equal ones it is the one
+ * that has been silent for longest. Connections of the unix socket are left out. Null: there is none. */
+static struct connection *least_important(const struct server *server, bool reserved)
+{
+    struct connection *least = NULL, *at;
+    LIST_FOREACH (at, &server->connections.all, link) {
+        if (at->reserved != reserved || at->principal.local) continue;
+        if (least == NULL || importance(at) < importance(least) ||
+            (importance(at) == importance(least) &&
+             net_stream_active_ms(at->stream) <= net_stream_active_ms(least->stream)))
+            least = at;
+    }
+    return least;
+}
+
+/* Makes a reserved connection an ordinary one if a place is free. With `displaces`, it may also take the place of a
+ * client with a lower role. */
+static void promote(struct connection *connection, bool displaces)
+{
+    struct server *server = connection->server;
+    if (is_full(server)) {
+        struct connection *victim = displaces && auth_required(server) ? least_important(server, false) : NULL;
+        if (victim == NULL || victim->principal.access.role >= connection->principal.access.role) return;
+        victim->type->close(victim);
+        server->metrics.clients_closed++;
+    }
+    connection->reserved = false;
+    server->connections.reserved--;
 }
 
 /* ---- one connection ---- */
 
 void *connection_new(struct server *server, const struct connection_type *type, struct net_stream *stream, bool local)
 {
-    size_t count = server->metrics.clients, max = server_clients_max(server);
-    bool full = count >= max && !evict(server, false);
+    if (server->stopping) {
+        net_stream_close(stream);
+        return NULL;
+    }
+    bool full = !local && is_full(server) && !evict_idle(server);
     if (full && net_may_log(server->net, &server->connections.full, NULL))
         log_write(LOG_LEVEL_WARN, "net",
                   "there are already %zu clients (clients_max, or fewer where the limit of open "
                   "files is low): new clients can make only operators' requests",
-                  count);
-    if (server->stopping || (full && count >= max + RESERVED && !evict(server, true))) {
-        net_stream_close(stream);
-        return NULL;
+                  server->metrics.clients);
+    if (full && server->connections.reserved == RESERVED) {
+        struct connection *victim = least_important(server, true);
+        victim->type->close(victim);
     }
+    server->connections.reserved += full;
+    net_stream_track(stream, NET_CLIENT);
     struct connection *connection = memory_zero(1, type->size);
     *connection = (struct connection){type, server, stream, .principal.local = local, .reserved = full};
     connection->deferred = (struct deferred){.run = type->events.received, .context = connection};
@@ -89,6 +142,8 @@ void *connection_new(struct server *server, const struct connection_type *type, 
 void connection_deinit(struct connection *connection)
 {
     struct server *server = connection->server;
+    budget_release(connection);
+    server->connections.reserved -= connection->reserved;
     net_stream_close(connection->stream);
     connection->stream = NULL;
     pending_cancel_all(server, &connection->pending);
@@ -128,7 +183,7 @@ void connection_broken(void *context, const char *why)
 bool connection_is_backlogged(struct connection *connection)
 {
     size_t max = connection_is_anonymous(connection) ? connection->type->anonymous_bytes_max
-                                                     : connection->server->settings->client_queue_bytes_max;
+                                                     : budget_unsent_max(connection->server);
     if (net_stream_queued(connection->stream) <= max) return false;
     net_stream_want_drained(connection->stream);
     return true;
@@ -174,7 +229,7 @@ enum error_code connection_admit(struct connection *connection, const struct ope
     const struct access *access = &connection->principal.access;
     enum operation_access audience = operation_access(operation);
     assert(needed != ROLE_UNSET);
-    if (connection->reserved && server->metrics.clients <= server_clients_max(server)) connection->reserved = false;
+    connection->asked = true;
     auth_recheck(server, &connection->principal);
     if (check_role(connection, needed, asked, error) != ERROR_OK) return error->code;
     bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0;
@@ -187,9 +242,12 @@ enum error_code connection_admit(struct connection *connection, const struct ope
     if (connection->principal.local) return ERROR_OK;
     if (audience == ACCESS_LOCAL)
         return error_set(error, ERROR_UNAUTHORIZED, "Lua runs on a node only over the unix socket in its data folder");
-    if (connection->reserved && audience != ACCESS_OPERATORS)
+    bool needs_place = audience != ACCESS_OPERATORS || operation->does == OPERATION_EVENTS;
+    if (connection->reserved) promote(connection, needs_place);
+    if (connection->reserved && needs_place)
         return error_set(error, ERROR_OVERLOADED,
-                         "this node has reached its client limit (clients_max): only operators' requests are served");
+                         "this node has reached its limit of connections, and serves only operators' requests. %s",
+                         limit_way_out(LIMIT_CONNECTIONS));
     return ERROR_OK;
 }
 

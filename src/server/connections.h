@@ -15,6 +15,8 @@ struct connection_type {
     size_t anonymous_bytes_max;      /* of unsent answers, until the client has authenticated */
     bool (*is_busy)(const void *connection);
     void (*close)(void *connection); /* must call connection_deinit, and frees the connection now or later */
+    /* Ends a connection that waits in budget_claim, and tells the client why if it can. */
+    void (*refuse)(void *connection, const struct error *error);
     /* Answers the message `id`. Null for Redis, whose requests are answered in batches. */
     void (*reply)(void *connection, uint64_t id, const struct reply *reply);
 };
@@ -26,13 +28,15 @@ struct connection {
     LIST_ENTRY(connection) link;
     struct principal principal;
     struct pending_list pending;
+    struct claim claim;
     struct deferred deferred;
     bool ended;    /* the client sends no more */
-    bool reserved; /* the connection is beyond clients_max, so only operators' requests are served */
+    bool asked;    /* a request of the client has been checked, so its role is known */
+    bool reserved; /* the connection is beyond clients_max, so only operators' short requests are served */
 };
 
 /* Takes the stream, and returns a zeroed struct of the type's size. Another connection may be evicted for it. Returns
- * null, and closes the stream, if there are too many clients or the server stops. */
+ * null, and closes the stream, if the server stops. */
 void *connection_new(struct server *server, const struct connection_type *type, struct net_stream *stream, bool local);
 /* Closes the stream and cancels the connection's requests. */
 void connection_deinit(struct connection *connection);

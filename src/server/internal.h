@@ -12,6 +12,7 @@
 #include "script/api/api.h"
 #include "script/fsm/fsm.h"
 #include "server/auth.h"
+#include "server/budget.h"
 #include "server/events.h"
 #include "server/pending.h"
 #include "server/server.h"
@@ -66,6 +67,7 @@ struct server {
     struct buffer about, openapi; /* descriptions of the app, kept until it changes; empty: not made yet */
     struct auth auth;
     struct events events;
+    struct budget budget;
     struct redis *redis; /* null: there is no Redis port */
     struct server_metrics metrics;
 
@@ -77,11 +79,14 @@ struct server {
     struct {
         LIST_HEAD(, connection) all; /* newest first; metrics.clients counts them */
         size_t files_max;            /* how many of them the limit of open files allows */
+        size_t spare_max;            /* how many other sockets it allows */
+        size_t reserved;             /* how many of them are beyond clients_max */
         uint64_t next_evict_ms;      /* before this time, no connection has been idle for long enough to be evicted */
         struct log_gate full;
     } connections;
     struct live_event {
         struct buffer reply, text;
+        struct slice value; /* within `reply`: a large value, which follows `text`; empty: `text` is the whole event */
         char tag[LIVE_TAG_MAX];
     } live_event; /* the last reply to a live query's stream, and the server-sent event that was made of it */
 

@@ -4,7 +4,7 @@
  * The host does the waiting (host/requests/live.c). This file checks the client's rights before every result.
  *
  * A stream asks for the next result only when the last one has been sent. So a client that does not read holds one
- * result in memory, and then gets the newest.
+ * result in memory, and then gets the newest. All clients share one copy of a large result (answers.c).
  *
  * EventSource reconnects when a stream ends, but gives up for good at any status other than 200. So a transient problem
  * is reported in a comment.
@@ -41,6 +41,7 @@ static void live_free(void *context)
 {
     struct live_query *live = context;
     net_cancel_deferred(live->connection->server->net, &live->deferred);
+    budget_add_live(live->connection, -(int64_t)live->query.body.size);
     memory_free(live);
 }
 
@@ -104,27 +105,40 @@ void live_write_json(struct buffer *out, const char *before, struct slice value)
     buffer_append_text(out, "\n\n");
 }
 
+static void make_event(struct live_event *event, struct slice reply)
+{
+    struct slice value;
+    buffer_clear(&event->reply);
+    buffer_append_slice(&event->reply, reply);
+    reply = buffer_slice(&event->reply);
+    if (!mp_get_text(reply, "tag", event->tag, sizeof event->tag)) event->tag[0] = 0;
+    buffer_clear(&event->text);
+    event->value = (struct slice){0};
+    bool failed = mp_map_get(reply, "error", &value);
+    if (!failed && !mp_map_get(reply, "result", &value)) {
+        buffer_append_text(&event->text, ":\n\n");
+        return;
+    }
+    buffer_append_format(&event->text, "id: %s\n%sdata: ", event->tag, failed ? "event: failed\n" : "");
+    if (value.size >= HOST_LARGE_RESULT_BYTES)
+        event->value = value;
+    else
+        live_write_json(&event->text, "", value);
+}
+
 /* All streams of a query get the same reply in a row, so its text is made once. */
 static void stream_result(struct live_query *live, struct slice reply)
 {
-    struct live_event *event = &live->connection->server->live_event;
-    if (!slice_equal(reply, buffer_slice(&event->reply))) {
-        struct slice value;
-        if (!mp_get_text(reply, "tag", event->tag, sizeof event->tag)) event->tag[0] = 0;
-        buffer_clear(&event->reply);
-        buffer_append_slice(&event->reply, reply);
-        buffer_clear(&event->text);
-        bool failed = mp_map_get(reply, "error", &value);
-        if (failed || mp_map_get(reply, "result", &value)) {
-            buffer_append_format(&event->text, "id: %s\n", event->tag);
-            live_write_json(&event->text, failed ? "event: failed\ndata: " : "data: ", value);
-        } else {
-            buffer_append_text(&event->text, ":\n\n");
-        }
-    }
+    struct server *server = live->connection->server;
+    struct live_event *event = &server->live_event;
+    if (!slice_equal(reply, buffer_slice(&event->reply))) make_event(event, reply);
     memcpy(live->how.after, event->tag, sizeof event->tag);
     live->failures = 0;
     web_write(web_of(live), buffer_slice(&event->text), false);
+    if (event->value.size == 0) return;
+    struct net_shared *json = answers_share(server, ANSWER_JSON, event->value);
+    if (json != NULL) net_stream_send_shared(live->connection->stream, json);
+    web_write(web_of(live), slice_text(json != NULL ? "\n\n" : "null\n\n"), false);
 }
 
 /* Sends the error. The stream goes on only if the host has waited, because a prompt refusal would be repeated without a
@@ -172,6 +186,7 @@ void live_begin(struct connection *connection, uint64_t id, const struct request
     struct live_query *live = memory_alloc(sizeof *live + query->body.size);
     *live = (struct live_query){connection, id, *query, *how, .deferred = {.run = submit, .context = live}};
     live->query.body.data = memcpy(live + 1, query->body.data, query->body.size);
+    budget_add_live(connection, (int64_t)query->body.size);
     if (how->streams) web_of(live)->source = (struct web_source){wanted, live_free, live};
     if (how->streams && !host_ready(connection->server->host)) begin_stream(live);
     submit(live);

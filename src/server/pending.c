@@ -31,6 +31,7 @@ uint64_t pending_add(struct server *server, struct pending_list *list, struct pe
     *slot = (struct pending_slot){pending, list, .request_id = slot->request_id + (UINT64_C(2) << 32)};
     LIST_INSERT_HEAD(&list->slots, slot, link);
     list->count++;
+    list->bytes += pending.bytes;
     server->metrics.pending++;
     return slot->request_id;
 }
@@ -38,6 +39,7 @@ uint64_t pending_add(struct server *server, struct pending_list *list, struct pe
 void pending_submit(struct server *server, struct pending_list *list, struct pending pending,
                     const struct request *request)
 {
+    pending.bytes = request->body.size;
     host_submit(server->host, pending_add(server, list, pending), request);
 }
 
@@ -54,6 +56,7 @@ struct pending pending_remove(struct server *server, uint64_t request_id)
     struct pending_slot *slot = server->pending.slots[(uint32_t)request_id];
     assert(slot->list->count > 0);
     slot->list->count--;
+    slot->list->bytes -= slot->pending.bytes;
     slot->list = NULL;
     LIST_REMOVE(slot, link);
     LIST_INSERT_HEAD(&server->pending.free, slot, link);

@@ -15,12 +15,14 @@ struct pending {
     void (*cancel)(void *owner); /* called by pending_cancel_all; may be null */
     uint64_t began_us;           /* for the metrics of msgpack-RPC */
     enum metrics_route route;    /* for the metrics of msgpack-RPC */
+    size_t bytes;                /* of the request's body; set by pending_submit */
 };
 
 /* The requests that are cancelled together, such as those of one connection. Initially zero. */
 struct pending_list {
     LIST_HEAD(, pending_slot) slots;
     uint32_t count;
+    size_t bytes; /* of those that pending_submit has added */
 };
 
 /* Returns the id of the new request, which is never 0. */

@@ -18,8 +18,8 @@
  * An error is the same map as in every protocol: {"code", "message", ...}. The app's own refusals also have
  * "rejected": true, because their codes may have the names of ours. (HTTP has its status for that.)
  *
- * A client is not read while IN_FLIGHT_MAX of its requests wait, or more than client_queue_bytes_max of answers. Nor
- * is it read while its next request needs the roles of an api.lua that is loading.
+ * A client is not read while IN_FLIGHT_MAX of its requests wait, or while its requests or answers exceed its share of
+ * the budget (budget.h). Nor is it read while its next request needs the roles of an api.lua that is loading.
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -76,12 +76,16 @@ static void send_reply(void *context, uint64_t id, const struct reply *reply)
     struct rpc_client *client = context;
     if (id != NO_ANSWER) {
         struct buffer *out = net_stream_output(client->base.stream);
-        if (reply->code == ERROR_OK)
+        if (reply->code == ERROR_OK && reply->body.size < HOST_LARGE_RESULT_BYTES) {
             rpc_write_result(out, (uint32_t)id, reply->body);
-        else if (reply->code == ERROR_REJECTED)
+        } else if (reply->code == ERROR_OK) {
+            rpc_write_result(out, (uint32_t)id, (struct slice){0}); /* the result is the end of the message */
+            answers_send(&client->base, reply->body);
+        } else if (reply->code == ERROR_REJECTED) {
             write_rejection(out, (uint32_t)id, reply->body);
-        else
+        } else {
             rpc_write_error(out, (uint32_t)id, reply->body);
+        }
     }
     if (client->paused || client->base.ended) connection_wake(client);
 }
@@ -160,7 +164,8 @@ static enum error_code submit(struct rpc_client *client, uint64_t id, const stru
     if (live) {
         live_begin(&client->base, id, &request, &how);
     } else {
-        const struct pending pending = {answered, client, id, NULL, net_now_us(), metrics_route_of(request.kind)};
+        const struct pending pending = {answered, client,       id,
+                                        NULL,     net_now_us(), .route = metrics_route_of(request.kind)};
         pending_submit(server, &client->base.pending, pending, &request);
     }
     return ERROR_OK;
@@ -348,14 +353,37 @@ static enum error_code serve(struct rpc_client *client, uint64_t id, const struc
 
 /* The message is incomplete and will not be read, but its id has arrived: the client is told why the connection
  * ends. */
-static void answer_too_large(struct rpc_client *client, const char *why)
+static void answer_incomplete(struct rpc_client *client, enum error_code code, const char *why)
 {
     struct mp_reader reader = mp_reader_of(net_stream_input(client->base.stream));
     uint32_t count;
     uint64_t type, id;
     if (mp_read_array(&reader, &count) && mp_read_u64(&reader, &type) && type == RPC_REQUEST &&
         mp_read_u64(&reader, &id) && id <= UINT32_MAX)
-        send_error(client, id, connection_is_anonymous(&client->base) ? ERROR_UNAUTHORIZED : ERROR_TOO_LARGE, why);
+        send_error(client, id, connection_is_anonymous(&client->base) ? ERROR_UNAUTHORIZED : code, why);
+}
+
+static void refuse(void *client, const struct error *error)
+{
+    answer_incomplete(client, error->code, error->text);
+    connection_finish(client);
+}
+
+/* The next answer, or the stream's `drained` event, resumes a client that must pause. */
+static bool must_pause(struct connection *connection)
+{
+    return connection->pending.count >= IN_FLIGHT_MAX || budget_has_enough_requests(connection) ||
+           connection_is_backlogged(connection);
+}
+
+/* Reserves memory for a large message that has begun. Returns false if the client must wait for it. */
+static bool reserve_input(struct rpc_client *client)
+{
+    struct connection *connection = &client->base;
+    const struct server *server = connection->server;
+    size_t arrived = client->paused ? 0 : net_stream_input(connection->stream).size;
+    size_t needed = budget_for_request(server, arrived, server->settings->frame_bytes_max);
+    return budget_claim(connection, 0, needed, client->paused && connection->pending.bytes > 0);
 }
 
 static bool waits_for_roles(const struct rpc_client *client, struct slice method)
@@ -373,8 +401,7 @@ static void pump(void *context)
     struct server *server = connection->server;
     struct rpc_message message;
     struct error error;
-    /* The next answer, or the stream's `drained` event, resumes a paused client. */
-    while (!(client->paused = connection->pending.count >= IN_FLIGHT_MAX || connection_is_backlogged(connection))) {
+    while (!(client->paused = must_pause(connection))) {
         size_t size;
         bool anonymous = connection_is_anonymous(connection);
         struct mp_limits limits = rpc_limits(anonymous ? ANONYMOUS_BYTES_MAX : server->settings->frame_bytes_max);
@@ -387,7 +414,7 @@ static void pump(void *context)
             if (net_may_log(server->net, &server->bad_client, NULL))
                 log_write(LOG_LEVEL_WARN, "rpc", "closed a client, %s: %s", net_stream_name(connection->stream),
                           error.text);
-            if (code == ERROR_TOO_LARGE) answer_too_large(client, error.text);
+            if (code == ERROR_TOO_LARGE) answer_incomplete(client, code, error.text);
             connection_finish(connection);
             return;
         }
@@ -395,8 +422,9 @@ static void pump(void *context)
         uint64_t id = message.type == RPC_NOTIFICATION ? NO_ANSWER : message.id;
         if (serve(client, id, &message, &error) != ERROR_OK) send_error(client, id, error.code, error.text);
         net_stream_consume(connection->stream, size);
+        budget_release(connection);
     }
-    if (client->paused)
+    if (!reserve_input(client) || client->paused)
         net_stream_pause(connection->stream);
     else if (connection->ended && connection->pending.count == 0 && !server->ports.backup_is_busy(client->backup) &&
              !client->slice.listed)
@@ -429,6 +457,7 @@ static const struct connection_type rpc_type = {
     .anonymous_bytes_max = ANONYMOUS_BYTES_MAX,
     .is_busy = is_busy,
     .close = close_client,
+    .refuse = refuse,
     .reply = send_reply,
 };
 

@@ -21,6 +21,7 @@ struct server *server_new(const struct server_options *options, const struct ser
     server->settings = options->settings;
     server->started_ms = net_turn_ms(server->net);
     server->connections.files_max = files > 2 * SPARE_FILES ? files - SPARE_FILES : files / 4;
+    server->connections.spare_max = files > 2 * SPARE_FILES ? SPARE_FILES / 2 : files / 4;
     uv_timer_init(options->loop, &server->auth_timer);
     uv_timer_init(options->loop, &server->sweep_timer);
     server->auth_timer.data = server->sweep_timer.data = server;
@@ -28,6 +29,7 @@ struct server *server_new(const struct server_options *options, const struct ser
     server->events.ring_size = server->settings->events_max;
     server->events.ring = memory_zero(server->events.ring_size, sizeof *server->events.ring);
     subscribers_open(server);
+    budget_open(server);
     if (options->redis) redis_open(server);
     return server;
 }
@@ -57,6 +59,7 @@ enum error_code server_start(struct server *server, struct host *host, struct er
 void server_turn(struct server *server, uint64_t leader_commit)
 {
     struct raft_status status;
+    budget_turn(server);
     if (server->caught_up || !server->app.loaded || !host_ready(server->host)) return;
     raft_status(host_raft(server->host), &status);
     server->caught_up = raft_log_term(host_raft(server->host), status.applied_index) == status.term &&
@@ -74,6 +77,7 @@ void server_close(struct server *server)
     server->stopping = true;
     for (struct connection *at; (at = LIST_FIRST(&server->connections.all)) != NULL;) at->type->close(at);
     if (server->redis != NULL) redis_end(server);
+    budget_close(server);
     net_cancel_deferred(server->net, &server->events.deferred);
     uv_close((uv_handle_t *)&server->events.timer, NULL);
     uv_close((uv_handle_t *)&server->auth_timer, NULL);
@@ -117,7 +121,10 @@ const struct server_metrics *server_metrics(const struct server *server)
 
 void server_limits(const struct server *server, struct limits *limits)
 {
-    limits->of[LIMIT_CONNECTIONS] = (struct limit_use){server->metrics.clients, server_clients_max(server)};
+    limits->of[LIMIT_CLIENT_MEMORY] =
+        (struct limit_use){server_memory_used(server), server->settings->client_memory_max};
+    limits->of[LIMIT_CONNECTIONS] =
+        (struct limit_use){server->metrics.clients - server->connections.reserved, server_clients_max(server)};
 }
 
 /* ---- the app ---- */

@@ -79,6 +79,7 @@ struct server_api {
     void (*serve)(void *context, struct web_connection *connection, const struct http_request *http, size_t literals);
     bool (*takes_events)(void *context);              /* api.on_event can be given an event now */
     void (*event)(void *context, struct slice event); /* one msgpack value */
+    size_t (*held_bytes)(void *context);              /* of the requests that wait for their handlers */
 };
 
 /* ---- starting and stopping ---- */
@@ -88,7 +89,7 @@ struct server *server_new(const struct server_options *options, const struct ser
 void server_set_api(struct server *server, const struct server_api *api);
 /* Borrows the host, and reads the secret file and the certificate. USAGE: one of these files is not valid. */
 enum error_code server_start(struct server *server, struct host *host, struct error *error);
-/* Notes when the node has caught up. Call it after each turn.
+/* Notes when the node has caught up, and closes stalled clients if memory is short. Call it after each turn.
  * `leader_commit` is the commit index in the last hello of a leader. */
 void server_turn(struct server *server, uint64_t leader_commit);
 /* From now on, the server refuses new connections, and closes each HTTP connection after its answer. */
@@ -107,10 +108,15 @@ enum server_protocol {
     SERVER_REDIS,
 };
 
-/* Takes the stream, including input that is not consumed yet. Closes it if there are too many clients. */
+/* Takes the stream, including input that is not consumed yet. May close another connection for it. */
 void server_accept(struct server *server, enum server_protocol protocol, struct net_stream *stream);
 /* Returns the setting clients_max, or less if the process may not open so many files. */
 size_t server_clients_max(const struct server *server);
+/* Returns how many sockets the node may have, including reserved connections and those that are not clients. */
+size_t server_sockets_max(const struct server *server);
+/* Return the bytes of client_memory_max that are used, and those that are free for large requests and results. */
+size_t server_memory_used(const struct server *server);
+size_t server_memory_free(const struct server *server);
 
 /* ---- the app ---- */
 
@@ -159,8 +165,9 @@ struct server_metrics {
     uint64_t responses[6];                                      /* of HTTP, by status / 100; 0: any other status */
     uint64_t redis_commands;
     uint64_t events[EVENT_TYPES];
-    size_t clients;   /* connections that are open now */
-    uint64_t pending; /* requests that wait for an answer now */
+    size_t clients;          /* connections that are open now */
+    uint64_t clients_closed; /* for their memory, or to let a client with a higher role in */
+    uint64_t pending;        /* requests that wait for an answer now */
 };
 
 const struct server_metrics *server_metrics(const struct server *server);

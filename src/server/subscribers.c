@@ -15,7 +15,7 @@
 
 #include <inttypes.h>
 
-#define SUBSCRIBERS_MAX 1024
+#define SUBSCRIBERS_MAX 1024  /* beyond this, only operators can subscribe */
 #define HEARTBEAT_MS    15000 /* between comments on a stream without events */
 #define WAIT_MS_MAX     60000
 #define POLL_EVENTS_MAX 256 /* in one answer */
@@ -269,7 +269,9 @@ static struct subscriber *subscribe(struct connection *connection, struct cursor
 {
     struct server *server = connection->server;
     struct events *events = &server->events;
-    if (events->subscriber_count == SUBSCRIBERS_MAX) {
+    const struct principal *principal = &connection->principal;
+    bool is_operator = principal->local || (auth_required(server) && principal->access.role >= ROLE_OPERATE);
+    if (events->subscriber_count >= SUBSCRIBERS_MAX && !is_operator) {
         error_set(error, ERROR_OVERLOADED, "this node has %d subscribers to its events and accepts no more",
                   SUBSCRIBERS_MAX);
         return NULL;

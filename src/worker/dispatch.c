@@ -144,8 +144,11 @@ void dispatch_serve(void *context, struct web_connection *connection, const stru
     struct workers *pool = context;
     struct worker *worker = pool->app->api_loading ? NULL : least_busy(pool);
     struct buffer *head = &pool->scratch;
-    if (pool->job_bytes > pool->settings->waiting_bytes_max || (worker != NULL && worker_is_full(worker))) {
-        web_refuse(connection, http, ERROR_OVERLOADED, "too much waits for api.lua (waiting_bytes_max): try later");
+    if (pool->job_bytes > pool->settings->client_memory_max / 2 || (worker != NULL && worker_is_full(worker))) {
+        struct error error;
+        error_set(&error, ERROR_OVERLOADED, "too many requests wait for api.lua. %s",
+                  limit_way_out(LIMIT_CLIENT_MEMORY));
+        web_refuse(connection, http, error.code, error.text);
         return;
     }
     buffer_clear(head);

@@ -74,7 +74,7 @@ struct workers {
 int worker_spawn(struct worker *worker);
 /* Queues a message whose body is `first` and `second`. */
 void worker_send(struct worker *worker, struct link_head head, struct slice first, struct slice second);
-bool worker_is_full(const struct worker *worker); /* more than waiting_bytes_max of its messages are unread */
+bool worker_is_full(const struct worker *worker); /* its unread messages take half of client_memory_max */
 /* Kills the process group, and releases the stream and the page. */
 void worker_kill(struct worker *worker);
 /* Returns true if the process has ended, and logs the signal of a crash. Does not wait. */

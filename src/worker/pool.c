@@ -230,7 +230,7 @@ static void received(void *context)
         valid = receive(worker, &head, body);
     if (worker->state == WORKER_DEAD) return;
     net_stream_consume(worker->stream, input.size - rest.size);
-    bool reads = net_stream_queued(worker->stream) <= settings->waiting_bytes_max + worker->memory_max / 2;
+    bool reads = net_stream_queued(worker->stream) <= settings->client_memory_max + worker->memory_max / 2;
     if (!valid || !reads || head.size > worker->memory_max / 2) {
         fail_worker(worker, reads ? "sent a message that is not valid" : "asked for more than it read", 0);
         terminate(worker);
@@ -375,6 +375,11 @@ static void send_event(void *pool, struct slice event)
     worker_send(oldest(pool, WORKER_SERVING), (struct link_head){.type = LINK_EVENT}, event, NOTHING);
 }
 
+static size_t held_bytes(void *context)
+{
+    return ((const struct workers *)context)->job_bytes;
+}
+
 struct workers *workers_new(const struct workers_options *options)
 {
     struct workers *pool = memory_alloc(sizeof *pool);
@@ -385,7 +390,7 @@ struct workers *workers_new(const struct workers_options *options)
     uv_timer_init(options->loop, &pool->tick);
     uv_timer_init(options->loop, &pool->pause);
     pool->tick.data = pool->pause.data = pool;
-    server_set_api(pool->server, &(struct server_api){pool, dispatch_serve, takes_events, send_event});
+    server_set_api(pool->server, &(struct server_api){pool, dispatch_serve, takes_events, send_event, held_bytes});
     return pool;
 }
 

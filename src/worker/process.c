@@ -64,8 +64,10 @@ int worker_spawn(struct worker *worker)
         if (spent[i] >= 0) close(spent[i]);
     }
     if (made && failure != 0) munmap(*page, sizeof **page);
-    if (failure == 0) worker->stream = net_stream_open(worker->pool->net, pair[0]);
-    return failure;
+    if (failure != 0) return failure;
+    worker->stream = net_stream_open(worker->pool->net, pair[0]);
+    net_stream_track(worker->stream, NET_COUNTED);
+    return 0;
 }
 
 void worker_send(struct worker *worker, struct link_head head, struct slice first, struct slice second)
@@ -76,7 +78,7 @@ void worker_send(struct worker *worker, struct link_head head, struct slice firs
 
 bool worker_is_full(const struct worker *worker)
 {
-    return net_stream_queued(worker->stream) > worker->pool->settings->waiting_bytes_max;
+    return net_stream_queued(worker->stream) > worker->pool->settings->client_memory_max / 2;
 }
 
 void worker_kill(struct worker *worker)

@@ -2,6 +2,7 @@
 -- limit and sees the error with the way out, and then leaves the limit again while the node keeps running.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local sockets = require "support.sockets"
 
 local APP = [[
 local fsm = { commands = {}, queries = {} }
@@ -102,6 +103,56 @@ local function scenario(name, options, body)
 end
 
 describe("the limit", function()
+  -- Stalled readers are closed when memory is short, so it is filled with what cannot be closed: commands that wait for
+  -- a follower that is stopped.
+  local small = { "--client-memory-max=64KiB", "--entry-bytes-max=10000", "--election-timeout-ms=2000" }
+  scenario("client_memory", { nodes = 2, flags = small }, function(self)
+    local follower = self.node == "n1" and "n2" or "n1"
+    local body = ('{"padding":"%s"}'):format(("v"):rep(9000))
+    local request = ("POST /v1/command/text?timeout=60 HTTP/1.1\r\ncontent-length: %d\r\n\r\n%s"):format(#body, body)
+    local crowd <close> = sockets.crowd()
+    self.c:signal(follower, "sigstop")
+    for _ = 1, 7 do crowd:open(self.c.nodes[self.node].http_port, request) end
+    self:warns()
+    cluster.eventually("all wait", function() return self.c:status(self.node):find '"waiting":7' end)
+    self:refuses(429, self:command("text", body))
+    self:set "client_memory_max=1MiB"
+    self:is_quiet()
+    self.c:signal(follower, "sigcont")
+    succeeds(self:command("text", body))
+  end)
+
+  scenario("connections", { flags = { "--clients-max=5" } }, function(self)
+    local crowd <close> = sockets.crowd()
+    for _ = 1, 5 do crowd:open(self.c.nodes.n1.http_port, "GET /v1/events HTTP/1.1\r\n\r\n"):read_until "retry:" end
+    self:warns()
+    self:refuses(503, self:command("text", "{}"))
+    self:set "clients_max=100"
+    succeeds(self:command("text", "{}"))
+  end)
+
+  scenario("live_results", { flags = { "--client-memory-max=200000", "--entry-bytes-max=10000" } }, function(self)
+    local crowd <close> = sockets.crowd()
+    local request = "GET /v1/query/texts?count=85&returns=1&live HTTP/1.1\r\n\r\n"
+    crowd:open(self.c.nodes.n1.http_port, request):read_until 'v85"]'
+    self:warns()
+    self:refuses(429, self:query("texts", "count=20&returns=1&wait=1s"))
+    self:set "client_memory_max=16MiB"
+    succeeds(self:query("texts", "count=20&returns=1&wait=1s"))
+  end)
+
+  scenario("waiting_requests", { flags = { "--waiting-requests-max=16" } }, function(self)
+    local crowd <close> = sockets.crowd()
+    local request = "GET /v1/query/spin?steps=1&live HTTP/1.1\r\n\r\n"
+    for _ = 1, 14 do crowd:open(self.c.nodes.n1.http_port, request):read_until "data: null" end
+    self:warns()
+    cluster.eventually("all wait", function() return self:use() == 14 end)
+    self:refuses(429, self:query("spin", "steps=1&wait=1s"))
+    succeeds(self:command("text", "{}")) -- live queries leave a part of the limit to other requests
+    self:set "waiting_requests_max=100"
+    succeeds(self:query("spin", "steps=1&wait=1s"))
+  end)
+
   scenario("command_memory", { flags = { "--command-memory-max=1MiB", "--block-bytes-max=64KiB" } }, function(self)
     succeeds(self:query("texts", "count=500"))
     assert.is_nil(self:warning())

@@ -145,7 +145,7 @@ describe("a cluster", function()
   end)
 
   cluster.it("refuses large proposals that would not fit, definitely, and takes them again afterwards", function()
-    local c <close> = cluster.started { flags = { "--waiting-bytes-max=33554432", "--uncommitted-bytes-max=16777216",
+    local c <close> = cluster.started { flags = { "--client-memory-max=256MiB", "--uncommitted-bytes-max=16777216",
       "--request-timeout-ms=60000" } }
     local leader = c:leader()
     local connection = rpc(c, leader)

@@ -130,7 +130,7 @@ describe("too much", function()
   end)
 
   it("waiting is refused, by bytes, and forgotten when answered", function()
-    local w <close> = single { settings = { waiting_bytes_max = 65536 } }
+    local w <close> = single { settings = { client_memory_max = 65536 } }
     local request_ids = {}
     for i = 1, 3 do request_ids[i] = w.n1:submit(("x"):rep(30000)) end
     w.n1.host:turn()

@@ -369,7 +369,7 @@ describe("a node's own setting", function()
     local w <close> = cluster()
     refused(w, "n1", { uncommitted_bytes_max = 4096 }, "uncommitted_bytes_max is 4096")
     refused(w, "n1", { snapshot_chunk_bytes = "8MiB", peer_queue_bytes_max = "8MiB" }, "peer_queue_bytes_max is 838")
-    refused(w, "n1", { request_timeout_ms = "10min", waiting_bytes_max = 65536 }, "waiting_bytes_max is 65536")
+    refused(w, "n1", { request_timeout_ms = "10min", client_memory_max = 65536 }, "client_memory_max is 65536")
   end)
 
   it("counts: limits of what waits, time, snapshots, the core's own", function()

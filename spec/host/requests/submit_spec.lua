@@ -209,13 +209,13 @@ describe("a limit", function()
   end)
 
   it("of waiting bytes is met by what fills it to the byte", function()
-    local w <close> = world.new { nodes = 3, settings = { waiting_bytes_max = 65536 } }
+    local w <close> = world.new { nodes = 3, settings = { client_memory_max = 65536 } }
     w:bootstrap()
     local a, b = w.n1:submit(("x"):rep(60000)), w.n1:submit(("x"):rep(5536))
     local c = w.n1:submit "x"
     w.n1:turn()
     assert.same({ nil, nil, "overloaded" }, { w.n1:answer(a), w.n1:answer(b), w.n1:answer(c) })
-    names(w, c, "waiting_bytes_max is 64KiB")
+    names(w, c, "client_memory_max is 64KiB")
     assert.same({ 2, 65536 }, { w.n1.host:status().waiting, w.n1.host:status().waiting_bytes })
   end)
 

@@ -21,11 +21,13 @@
 /* The rows are sorted by name. The way out of a CLUSTER limit is part of replicated replies, so its text is frozen. */
 #define LIMITS_TABLE(X) \
     /* constant, name, scope, unit, what the limit counts, the way out */ \
+    X(CLIENT_MEMORY,    "client_memory",    NODE,    BYTES, "the requests and unsent answers of clients", "Send and fetch less data at a time" OR_RAISE(client_memory_max)) \
     X(COMMAND_MEMORY,   "command_memory",   CLUSTER, BYTES, "the Lua values of one command or query", "Hold fewer values at once" OR_RAISE(command_memory_max)) \
     X(COMMAND_SIZE,     "command_size",     NODE,    BYTES, "the size of one command or query", "Send the data in several commands" OR_RAISE(entry_bytes_max)) \
     X(COMMAND_STEPS,    "command_steps",    CLUSTER, COUNT, "the Lua instructions of one command or query", "Do the work in several calls" OR_RAISE(command_steps_max)) \
     X(CONNECTIONS,      "connections",      NODE,    COUNT, "client connections", "Close unused connections" OR_RAISE(clients_max)) \
     X(IDEMPOTENCY_KEYS, "idempotency_keys", CLUSTER, BYTES, "idempotency keys within their minimum time", "Lower idempotency_min_ms" OR_RAISE(idempotency_bytes_max)) \
+    X(LIVE_RESULTS,     "live_results",     NODE,    BYTES, "the results of live queries", "Follow fewer or smaller queries" OR_RAISE(client_memory_max)) \
     X(RESULT_SIZE,      "result_size",      CLUSTER, BYTES, "the size of one string or result", "Handle the data in smaller pieces" OR_RAISE(block_bytes_max)) \
     X(SESSION_REPLIES,  "session_replies",  CLUSTER, BYTES, "the replies kept in sessions", "Close unused sessions" OR_RAISE(session_bytes_max)) \
     X(SESSIONS,         "sessions",         CLUSTER, COUNT, "open sessions", "Close unused sessions" OR_RAISE(sessions_max)) \

@@ -11,7 +11,8 @@
 #include <stdio.h>
 #include <string.h>
 
-static const struct setting_row rows[SETTINGS_COUNT] = {
+/* Only settings_fit_memory changes a row. */
+static struct setting_row rows[SETTINGS_COUNT] = {
 #define X(name, initial, min, max, unit, scope, live, help) \
     {#name, initial, min, max, unit, SETTING_##scope, live, help},
     SETTINGS_TABLE(X)
@@ -218,4 +219,30 @@ const char *settings_source_name(enum setting_source source)
     };
     assert(source <= SETTING_CHANGED);
     return names[source];
+}
+
+void settings_fit_memory(struct settings *settings, const struct setting_sources *sources, uint64_t memory_bytes)
+{
+    /* A default is at most the memory divided by `divisor`, in multiples of `step`, and at least `min`. */
+    static const struct {
+        unsigned index;
+        uint64_t divisor, step, min;
+    } shares[] = {
+        {SETTING_INDEX_client_memory_max, 8, 1 << 20, 16 << 20},
+        {SETTING_INDEX_clients_max, 128 << 10, 100, 1000},
+        {SETTING_INDEX_log_cache_bytes_max, 32, 1 << 20, 1 << 20},
+        {SETTING_INDEX_peer_queue_bytes_max, 16, 1 << 20, 16 << 20},
+        {SETTING_INDEX_uncommitted_bytes_max, 16, 1 << 20, 16 << 20},
+    };
+    for (size_t i = 0; memory_bytes > 0 && i < sizeof shares / sizeof *shares; i++) {
+        struct setting_row *row = &rows[shares[i].index];
+        uint64_t share = memory_bytes / shares[i].divisor / shares[i].step * shares[i].step;
+        if (share < shares[i].min) share = shares[i].min;
+        if (share >= row->initial) continue;
+        row->initial = share;
+        struct settings fitted = *settings;
+        ((uint64_t *)&fitted)[shares[i].index] = share;
+        if (sources->of[shares[i].index] == SETTING_DEFAULT && settings_check(&fitted, NULL) == ERROR_OK)
+            *settings = fitted;
+    }
 }

@@ -45,9 +45,8 @@
     X(stop_timeout_ms,         10000, 1, 600000, "ms", NODE, true, "how long a graceful stop may take") \
     X(entry_bytes_max,         2097152, 1024, 15728640, "bytes", NODE, true, "maximum size of one encoded command") \
     X(waiting_requests_max,    100000, 1, 10000000, "requests", NODE, true, "maximum number of requests that wait on this node; further requests are refused") \
-    X(waiting_bytes_max,       268435456, 65536, 4294967296, "bytes", NODE, true, "maximum size of the requests that wait on this node; further requests are refused") \
+    X(client_memory_max,       536870912, 65536, 68719476736, "bytes", NODE, true, "memory for the requests and unsent answers of all clients; when it is short, large ones wait and stalled clients are closed. By default at most an eighth of the node's memory") \
     X(clients_max,             20000, 1, 1000000, "connections", NODE, true, "maximum number of client connections; above this only operators' requests are served") \
-    X(client_queue_bytes_max,  67108864, 65536, 1073741824, "bytes", NODE, true, "maximum size of the unsent replies to one client; above this its requests are not read") \
     X(peer_queue_bytes_max,    67108864, 65536, 1073741824, "bytes", NODE, true, "maximum size of the unsent messages to one node; further messages are dropped, and Raft sends them again") \
     X(frame_bytes_max,         16777216, 65536, 1073741824, "bytes", NODE, false, "maximum size of one message between nodes, and of one msgpack-RPC message") \
     X(http_head_bytes_max,     65536, 1024, 1048576, "bytes", NODE, true, "maximum size of the request line and headers of an HTTP request") \
@@ -110,6 +109,10 @@ unsigned settings_index(const struct setting_row *row);    /* its position in th
 uint64_t settings_get(const struct settings *settings, const struct setting_row *row);
 /* Sets one value. USAGE: no such setting (with a suggestion), or not within its limits. */
 enum error_code settings_set(struct settings *settings, const char *name, uint64_t value, struct error *error);
+/* Lowers the defaults of the settings that take memory to what a node with `memory_bytes` can afford, for this whole
+ * process. Also lowers them in `settings`, unless `sources` says that they were given. 0 bytes: changes nothing. */
+struct setting_sources;
+void settings_fit_memory(struct settings *settings, const struct setting_sources *sources, uint64_t memory_bytes);
 
 /* Parses a value from the command line, the config file or a request: an integer in the setting's own unit; or with a
  * suffix: B KiB MiB GiB TiB for bytes, ms s min h d for times; `default`; for 0 or 1 also true, false, on, off.

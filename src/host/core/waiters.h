@@ -20,6 +20,7 @@ enum waiter_state {
     WAITER_PROPOSED,  /* in the log at (number, term), not yet applied */
     WAITER_FORWARDED, /* sent to the leader `peer` with the request id `number` */
     WAITER_READING,   /* in a read round */
+    WAITER_POSTPONED, /* a query that waits for memory for its large result */
     WAITER_WATCHING,  /* a live query, in the list of its view */
     WAITER_ANSWERED,  /* to be refused with `code` at the end of the turn */
     WAITER_STATES
@@ -67,7 +68,9 @@ struct waiter {
     uint64_t live_hash, live_until_us;
     uint64_t live_min_ms;     /* the replicated time that its result needs, if the time matters */
     struct raft_payload body; /* a reference; dropped once it is in the log, unless it may be sent again */
-    size_t size;              /* counted against waiting_bytes_max */
+    size_t size;              /* counted against client_memory_max */
+    size_t result_bytes;      /* POSTPONED: the size of its last result */
+    size_t expected_bytes;    /* its part of waiters->expected_bytes */
     enum error_code code;     /* ANSWERED */
     const char *message;      /* ANSWERED: a literal; null: the help text of the code */
     const char *limit;        /* ANSWERED: the setting whose limit was reached; null: none */
@@ -87,6 +90,7 @@ struct waiters {
 
     uint64_t arrivals;
     size_t bytes;
+    size_t expected_bytes; /* of the results of the queries that were postponed and now run again */
 };
 
 void waiters_init(struct waiters *waiters);
@@ -100,6 +104,7 @@ void waiter_free(struct waiters *waiters, struct waiter *waiter);
 void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_state state);
 void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state, struct waiter_list *list);
 void waiter_wake_at(struct waiters *waiters, struct waiter *waiter, uint64_t wake_us);
+void waiter_expect(struct waiters *waiters, struct waiter *waiter, size_t bytes); /* Sets its expected_bytes. */
 void waiter_drop_body(struct waiter *waiter);
 /* Returns whether the request is in a session or under a key, and so is done once even if it is proposed again. */
 bool waiter_is_deduplicated(const struct waiter *waiter);

@@ -95,7 +95,7 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
         waiter->uncertain = true;
         waiter->term = 0;
         park(host, waiter, retry_at(host));
-    } else {
+    } else if (!large_postpone(host, waiter, reply->body.size)) {
         answer(host, waiter, reply->code, reply->body);
     }
 }

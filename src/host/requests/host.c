@@ -447,6 +447,7 @@ bool host_turn(struct host *host)
 
     submit_expire(host);
     submit_abandon_proposals(host);
+    large_resume(host);
     submit_route(host);
     propose_turn(host);
     bootstrap_app(host);

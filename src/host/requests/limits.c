@@ -24,6 +24,7 @@ void host_limits(const struct host *host, struct limits *limits)
     of[LIMIT_COMMAND_STEPS] = (struct limit_use){limit_peak_get(peaks->steps, now_us), settings->command_steps_max};
     of[LIMIT_IDEMPOTENCY_KEYS] =
         (struct limit_use){keys_promised_bytes(&host->system->sessions.keys), settings->idempotency_bytes_max};
+    of[LIMIT_LIVE_RESULTS] = (struct limit_use){live_bytes(host), live_bytes_max(host)};
     of[LIMIT_RESULT_SIZE] = (struct limit_use){limit_peak_get(peaks->result, now_us), settings->block_bytes_max};
     of[LIMIT_SESSION_REPLIES] = (struct limit_use){load.session_bytes, settings->session_bytes_max};
     of[LIMIT_SESSIONS] = (struct limit_use){load.sessions, settings->sessions_max};

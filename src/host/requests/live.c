@@ -371,7 +371,7 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
 static void refuse(struct host *host, struct view *view)
 {
     for (struct waiter *waiter; (waiter = view->waiters.first) != NULL;) {
-        waiter->limit = "waiting_bytes_max";
+        waiter->limit = "client_memory_max";
         answer_later(host, waiter, ERROR_OVERLOADED, NULL);
     }
     host->requests->live->bytes -= view->bytes - (sizeof *view + view->query.size);
@@ -410,7 +410,7 @@ static void run(struct host *host, struct view *view)
     live->bytes -= view->bytes;
     view->bytes = sizeof *view + view->query.size + reply->size + view->reader.count * STATE_READ_BYTES;
     live->bytes += view->bytes;
-    if (live->bytes > host->settings.waiting_bytes_max) {
+    if (live->bytes > live_bytes_max(host)) {
         refuse(host, view);
         return;
     }
@@ -470,4 +470,14 @@ uint64_t live_wakes_us(const struct host *host)
 size_t live_views(const struct host *host)
 {
     return host->requests->live != NULL ? host->requests->live->count : 0;
+}
+
+size_t live_bytes(const struct host *host)
+{
+    return host->requests->live != NULL ? host->requests->live->bytes : 0;
+}
+
+size_t live_bytes_max(const struct host *host)
+{
+    return host->settings.client_memory_max / 2;
 }

@@ -168,7 +168,7 @@ static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)
         machine_failed(host, host->apply->applied);
     else if (old && host->machine.saw_time(host->machine.context))
         await_time(host, waiter, min_ms);
-    else
+    else if (!large_postpone(host, waiter, reply->size))
         answer(host, waiter, code, buffer_slice(reply));
 }
 

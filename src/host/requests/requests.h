@@ -57,8 +57,15 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers);   /* Th
 void live_propose_clock_entry(struct host *host); /* A leader proposes one unless the replicated time is recent. */
 void live_close(struct host *host);
 size_t live_views(const struct host *host);
+size_t live_bytes(const struct host *host);     /* Returns the memory of all views. */
+size_t live_bytes_max(const struct host *host); /* Returns their share of client_memory_max. */
 bool live_turn(struct host *host, uint64_t until_us);
 uint64_t live_wakes_us(const struct host *host);
+
+/* ---- large.c ---- */
+/* Returns true if the request is a query whose result of this size cannot be sent now. It runs again later. */
+bool large_postpone(struct host *host, struct waiter *waiter, size_t bytes);
+void large_resume(struct host *host); /* Routes the waiting queries again whose results fit now. */
 
 /* ---- submit.c ---- */
 /* Makes a waiter with a copy of the request. `from` is the node that forwarded it, or null for a local client. */

@@ -34,13 +34,15 @@ static const struct {
 
 /* ---- admission ---- */
 
-/* Operators' requests are accepted even when commands fill the limit, because then they are needed most. */
+/* Operators' requests are accepted even when commands fill the limit, because then they are needed most. Live
+ * queries wait for minutes, so they leave a part of the limit to other requests. */
 static enum error_code check_limits(const struct host *host, const struct request *request, const char **limit)
 {
     const struct waiters *waiters = &host->waiters;
     bool admin = request->kind == REQUEST_ADMIN;
     uint64_t count_max = host->settings.waiting_requests_max + (admin ? ADMIN_WAITING_EXTRA : 0);
-    uint64_t bytes_max = host->settings.waiting_bytes_max + (admin ? host->settings.entry_bytes_max : 0);
+    uint64_t bytes_max = host->settings.client_memory_max + (admin ? host->settings.entry_bytes_max : 0);
+    if (request->kind == REQUEST_LIVE) count_max -= count_max / 8;
     if (host->stop.stage != STOP_NONE) return ERROR_SHUTTING_DOWN;
     if (host->wiped) return ERROR_UNAVAILABLE;
     if (request->body.size > host->settings.entry_bytes_max) {
@@ -48,7 +50,7 @@ static enum error_code check_limits(const struct host *host, const struct reques
         return ERROR_TOO_LARGE;
     }
     if (waiters->count >= count_max) *limit = "waiting_requests_max";
-    if (waiters->bytes + request->body.size > bytes_max) *limit = "waiting_bytes_max";
+    if (waiters->bytes + request->body.size > bytes_max) *limit = "client_memory_max";
     return *limit != NULL ? ERROR_OVERLOADED : ERROR_OK;
 }
 
@@ -280,8 +282,11 @@ void submit_route(struct host *host)
 
 /* ---- deadlines and refusals ---- */
 
-static const char *way_out(const char *setting)
+static const char *way_out(const struct waiter *waiter)
 {
+    const char *setting = waiter->limit;
+    if (strcmp(setting, "client_memory_max") == 0)
+        return limit_way_out(waiter->live ? LIMIT_LIVE_RESULTS : LIMIT_CLIENT_MEMORY);
     if (strcmp(setting, "entry_bytes_max") == 0) return limit_way_out(LIMIT_COMMAND_SIZE);
     return limit_way_out(strcmp(setting, "uncommitted_bytes_max") == 0 ? LIMIT_UNCOMMITTED : LIMIT_WAITING_REQUESTS);
 }
@@ -294,7 +299,7 @@ static void send_refusal(struct host *host, struct waiter *waiter)
     if (waiter->limit != NULL) {
         const struct setting_row *row = settings_find(waiter->limit);
         snprintf(text, sizeof text, "%s: %s is %s. %s", error_help(waiter->code), row->name,
-                 settings_format(row, settings_get(&host->settings, row), value), way_out(waiter->limit));
+                 settings_format(row, settings_get(&host->settings, row), value), way_out(waiter));
         message = text;
     }
     answer_error(host, waiter, waiter->code, message);
@@ -307,6 +312,9 @@ void submit_expire(struct host *host)
     while ((waiter = waiters_first_due(&host->waiters)) != NULL && waiter->wake_us <= host->now_us) {
         if (waiter->state == WAITER_ANSWERED) {
             send_refusal(host, waiter);
+        } else if (waiter->state == WAITER_POSTPONED) {
+            waiter->limit = "client_memory_max";
+            answer_later(host, waiter, ERROR_OVERLOADED, NULL);
         } else if (waiter->state == WAITER_WATCHING) {
             live_leave(host, waiter, true);
         } else if (waiter->deadline_us <= host->now_us) {

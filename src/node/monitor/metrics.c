@@ -221,6 +221,9 @@ void metrics_write_io(struct node *node, struct mp_map *status, struct buffer *o
     } rows[] = {
         {"accepts_failed", {"net_accept_failures_total", "connections that could not be accepted", net.accepts_failed}},
         {"clients", {"clients", "connections of clients", server->clients}},
+        {"clients_closed",
+         {"clients_closed_total", "clients that were closed for their memory or for a higher role",
+          server->clients_closed}},
         {"disk_batches", {.value = disk.batches}},
         {"disk_bytes", {"disk_written_bytes_total", "bytes of log entries written", disk.store.bytes}},
         {"disk_checkpoints", {"disk_checkpoints_total", "checkpoints of SQLite's WAL", disk.store.checkpoints}},

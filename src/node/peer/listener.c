@@ -12,8 +12,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#define WAITING_MIN    16 /* independent of clients_max, because other nodes connect here too */
-#define BEYOND_CLIENTS 64 /* connections besides clients_max: half of the descriptors that the server keeps spare */
+#define WAITING_MIN 16 /* independent of clients_max, because other nodes connect here too */
 
 struct unidentified {
     struct node *node;
@@ -112,7 +111,7 @@ static void close_oldest(struct listeners *listeners)
  * too many, because they must not use up the descriptors that the store needs. */
 static void shed_connection(struct node *node)
 {
-    if (net_counters(node->net).streams <= server_clients_max(node->server) + BEYOND_CLIENTS) return;
+    if (net_counters(node->net).streams <= server_sockets_max(node->server)) return;
     if (node->listeners->waiting > WAITING_MIN)
         close_oldest(node->listeners);
     else
@@ -152,6 +151,7 @@ static void accepted_redis(void *context, struct net_stream *stream)
 
 static void accepted_local(void *node, struct net_stream *stream)
 {
+    shed_connection(node);
     server_accept(((struct node *)node)->server, SERVER_LOCAL, stream);
 }
 

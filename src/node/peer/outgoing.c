@@ -37,6 +37,15 @@ static bool can_queue(struct outgoing *peer)
     return false;
 }
 
+/* Results take only a part of the queue, so that they never make it drop the messages of Raft. */
+size_t peers_result_space(struct node *node, const struct raft_id *to)
+{
+    const struct outgoing *peer = peers_find(node->peers, to);
+    size_t max = node->options->settings.peer_queue_bytes_max / 8;
+    size_t queued = peer != NULL && peer->ready ? net_stream_queued(peer->stream) : 0;
+    return queued < max ? max - queued : 0;
+}
+
 bool peers_send_frame(void *context, const struct raft_id *to, const struct wire_frame *frame)
 {
     struct node *node = context;

@@ -34,6 +34,13 @@ bool http_keep_alive(const struct http_connection *connection);
 bool http_head_only(const struct http_connection *connection);
 /* Returns the head of a request whose body is still incomplete, or null. */
 const struct http_request *http_head(const struct http_connection *connection);
+/* Returns the bytes of the head, and of the body, of the incomplete request. */
+size_t http_head_bytes(const struct http_connection *connection);
+size_t http_body_bytes(const struct http_connection *connection);
+/* Returns the Content-Length of the request whose body is incomplete, or 0 if there is none. */
+size_t http_body_announced(const struct http_connection *connection);
+/* Frees the large buffers of the last complete request, which is no longer valid then. */
+void http_release_request(struct http_connection *connection);
 /* Has the last feed completed a head that waits for HTTP_CONTINUE? Write it now. */
 bool http_expects_continue(const struct http_connection *connection);
 /* Returns the status for an error of http_feed. */
@@ -45,6 +52,9 @@ int http_error_status(const struct http_connection *connection, enum error_code 
  * values; for bytes text/html, text/plain or application/octet-stream, by their content), content-length always,
  * connection: close when !keep_alive. Header values with control characters are dropped with the header. */
 void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive, bool head_only);
+/* Appends only the head of such a response, whose encoded body has `body_bytes`. Returns whether the body follows. */
+bool http_write_head(struct buffer *out, const struct http_response *response, size_t body_bytes, bool keep_alive,
+                     bool head_only);
 /* Appends the headers that let a page of another origin read an answer (Fetch standard, CORS protocol). Null: none. */
 void http_write_origin(struct buffer *out, const char *origin);
 /* Appends a response with the body {"error": {"code", "message"}}. */

@@ -98,6 +98,23 @@ static enum error_code check_shape(struct slice json, struct error *error)
     return ERROR_OK;
 }
 
+size_t json_decoding_bytes(struct slice json)
+{
+    /* What jansson allocates for a value, for the key of an object, and for an empty array or object. */
+    static const uint8_t costs[256] = {[','] = 48, [':'] = 128, ['['] = 128, ['{'] = 240};
+    size_t bytes = 0;
+    bool in_string = false;
+    for (size_t i = 0; i < json.size; i++) {
+        if (json.data[i] == '"')
+            in_string = !in_string;
+        else if (in_string)
+            i += json.data[i] == '\\';
+        else
+            bytes += costs[json.data[i]];
+    }
+    return bytes;
+}
+
 /* jansson quotes the text at the error (" near 'abc'"), which may be any bytes: line and column are enough. */
 static enum error_code parse_error(const json_error_t *failure, struct error *error)
 {

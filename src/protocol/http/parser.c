@@ -24,7 +24,7 @@
 #define HEADERS_MAX        100
 #define HEADER_COST        4                 /* ": " and the line end */
 #define BODY_RESERVE_MAX   (256 * 1024)      /* the most memory that a Content-Length can reserve */
-#define KEEP_BYTES_MAX     (64 * 1024)       /* larger buffers are not kept for the next request */
+#define KEEP_BYTES_MAX     (16 * 1024)       /* larger buffers are not kept for the next request */
 #define RAW_HEAD_BYTES_MAX (4 * 1024 * 1024) /* http-parser's own limit, which counts white space too */
 #define GZIP_PIECE         (64 * 1024)
 #define GZIP_WINDOW        (MAX_WBITS + 16) /* accepts only the header and checksum of gzip */
@@ -52,6 +52,7 @@ struct http_connection {
     size_t span_count;
     struct http_header headers[HEADERS_MAX];
     struct buffer body;
+    size_t announced; /* its Content-Length; 0: none */
     struct http_request request;
 };
 
@@ -229,6 +230,7 @@ static int on_head(http_parser *parser)
     bool has_length = parser->flags & F_CONTENTLENGTH;
     if (has_length && parser->content_length > connection->limits.body_bytes_max) return body_too_large(connection);
     size_t length = has_length ? (size_t)parser->content_length : 0;
+    connection->announced = length;
     buffer_reserve(&connection->body, length < BODY_RESERVE_MAX ? length : BODY_RESERVE_MAX);
     return 0;
 }
@@ -327,6 +329,12 @@ static void drop_large(struct buffer *buffer)
     buffer_clear(buffer);
 }
 
+void http_release_request(struct http_connection *connection)
+{
+    drop_large(&connection->head);
+    drop_large(&connection->body);
+}
+
 static void begin_request(struct http_connection *connection)
 {
     http_parser_pause(&connection->parser, 0);
@@ -335,8 +343,7 @@ static void begin_request(struct http_connection *connection)
     connection->gzipped = false;
     connection->target_size = 0;
     connection->span_count = 0;
-    drop_large(&connection->head);
-    drop_large(&connection->body);
+    http_release_request(connection);
 }
 
 /* Returns the error of the callback that stopped the parser, or sets the parser's own. */
@@ -392,6 +399,21 @@ bool http_keep_alive(const struct http_connection *connection)
 const struct http_request *http_head(const struct http_connection *connection)
 {
     return connection->progress == PROGRESS_BODY ? &connection->request : NULL;
+}
+
+size_t http_head_bytes(const struct http_connection *connection)
+{
+    return connection->head.size;
+}
+
+size_t http_body_bytes(const struct http_connection *connection)
+{
+    return connection->body.size;
+}
+
+size_t http_body_announced(const struct http_connection *connection)
+{
+    return connection->progress == PROGRESS_BODY ? connection->announced : 0;
 }
 
 bool http_expects_continue(const struct http_connection *connection)

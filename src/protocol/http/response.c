@@ -91,6 +91,17 @@ static bool may_have_body(int status)
     return status >= 200 && status != 204 && status != 304;
 }
 
+bool http_write_head(struct buffer *out, const struct http_response *response, size_t body_bytes, bool keep_alive,
+                     bool head_only)
+{
+    write_status(out, response->status);
+    write_headers(out, response);
+    if (!keep_alive) buffer_append_text(out, "connection: close\r\n");
+    if (may_have_body(response->status)) buffer_append_format(out, "content-length: %zu\r\n", body_bytes);
+    buffer_append_text(out, "\r\n");
+    return !head_only && may_have_body(response->status);
+}
+
 void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive, bool head_only)
 {
     struct buffer json = {0};
@@ -104,11 +115,6 @@ void http_write_response(struct buffer *out, const struct http_response *respons
         }
         body = buffer_slice(&json);
     }
-    write_status(out, response->status);
-    write_headers(out, response);
-    if (!keep_alive) buffer_append_text(out, "connection: close\r\n");
-    if (may_have_body(response->status)) buffer_append_format(out, "content-length: %zu\r\n", body.size);
-    buffer_append_text(out, "\r\n");
-    if (!head_only && may_have_body(response->status)) buffer_append_slice(out, body);
+    if (http_write_head(out, response, body.size, keep_alive, head_only)) buffer_append_slice(out, body);
     buffer_deinit(&json);
 }

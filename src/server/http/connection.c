@@ -3,7 +3,8 @@
  *
  * A client is bounded in three ways. Its next request is read only when at most ANSWERS_AHEAD bytes of answers wait.
  * Reading stops while more than INPUT_AHEAD bytes of requests wait. A connection that completes no request, or
- * takes no answer, for http_idle_ms is closed by a sweep over all connections.
+ * takes no answer, for http_idle_ms is closed by a sweep over all connections. A large body is read only when the
+ * budget (server/budget.h) has memory for all of it.
  */
 #include "server/http/connection.h"
 
@@ -17,8 +18,9 @@
 
 #define INPUT_AHEAD   (64 * 1024)
 #define ANSWERS_AHEAD (64 * 1024)
-#define BODY_AHEAD    (256 * 1024) /* unsent bytes of an endless body */
-#define RESERVED_MS   1000         /* a connection beyond clients_max that sends nothing for this long is closed */
+#define BODY_AHEAD    (256 * 1024)  /* unsent bytes of an endless body */
+#define TURN_BYTES    (1024 * 1024) /* when a turn has served so many bytes of large bodies, the others wait */
+#define RESERVED_MS   1000          /* a connection beyond clients_max that sends nothing for this long is closed */
 #define SWEEP_MS_MIN  20
 #define SWEEP_MS_MAX  1000
 
@@ -117,6 +119,12 @@ static bool take_request(struct web_connection *connection)
         if (connection->base.ended) connection_finish(&connection->base);
         return false;
     }
+    /* Decoding takes time, and many large bodies in one turn would delay the heartbeats of Raft. */
+    struct budget *budget = &connection->base.server->budget;
+    if (budget->turn_bytes >= TURN_BYTES && connection->base.claim.granted > 0) {
+        connection_wake(connection);
+        return false;
+    }
     size_t consumed;
     const struct http_request *request;
     struct error error;
@@ -128,7 +136,10 @@ static bool take_request(struct web_connection *connection)
     if (request != NULL) {
         connection->busy = true;
         connection->began_us = net_now_us();
+        if (request->body.size > SMALL_REQUEST_BYTES) budget->turn_bytes += request->body.size;
+        budget_release(&connection->base);
         connection->handler(connection, request);
+        http_release_request(connection->parser);
     } else if (!may_send_body(connection, &error)) {
         refuse(connection, error.code, &error);
         return false;
@@ -138,6 +149,24 @@ static bool take_request(struct web_connection *connection)
     /* The request may point into the input, which is therefore consumed last. */
     if (connection->base.stream != NULL) net_stream_consume(stream, consumed);
     return consumed > 0;
+}
+
+static void refuse_upload(void *connection, const struct error *error)
+{
+    refuse(connection, error->code, error);
+}
+
+/* Reserves memory for a large body that has begun. Returns false if the client must wait for it. */
+static bool reserve_body(struct web_connection *connection)
+{
+    const struct http_connection *parser = connection->parser;
+    const struct server *server = connection->base.server;
+    if (parser == NULL) return budget_claim(&connection->base, 0, 0, false);
+    size_t arrived = http_body_bytes(parser), needed = http_body_announced(parser);
+    if (needed == 0) needed = budget_for_request(server, arrived, server->settings->http_body_bytes_max);
+    if (needed <= SMALL_REQUEST_BYTES) needed = 0;
+    if (needed > 0 && budget_claim(&connection->base, http_head_bytes(parser), needed, false)) return true;
+    return budget_claim(&connection->base, http_head_bytes(parser) + arrived, needed, false);
 }
 
 static void pump(void *context)
@@ -150,7 +179,7 @@ static void pump(void *context)
     struct net_stream *stream = connection->base.stream;
     release_memory(connection);
     if (stream == NULL) return;
-    if (net_stream_input(stream).size > INPUT_AHEAD)
+    if (!reserve_body(connection) || net_stream_input(stream).size > INPUT_AHEAD)
         net_stream_pause(stream);
     else
         net_stream_resume(stream);
@@ -160,7 +189,10 @@ static void ended(void *context)
 {
     struct web_connection *connection = context;
     connection->base.ended = true;
-    if (!connection->busy || connection->live) connection_finish(&connection->base);
+    if (!connection->busy && net_stream_input(connection->base.stream).size > 0)
+        connection_wake(connection); /* the rest of its input may complete a request */
+    else if (!connection->busy || connection->live)
+        connection_finish(&connection->base);
 }
 
 static void drained(void *context)
@@ -184,6 +216,7 @@ static const struct connection_type web_type = {
     .uses_certificate = true,
     .is_busy = is_busy,
     .close = web_close,
+    .refuse = refuse_upload,
     .reply = reply_to_message,
 };
 
@@ -239,8 +272,15 @@ void web_send(struct web_connection *connection, const struct http_response *res
     bool keep_alive = keeps_alive(connection);
     struct http_response sent = *response;
     sent.origin = connection->origin;
-    http_write_response(net_stream_output(connection->base.stream), &sent, keep_alive,
-                        http_head_only(connection->parser));
+    bool head_only = http_head_only(connection->parser);
+    enum answer_format format = sent.kind == HTTP_BODY_VALUE ? ANSWER_JSON : ANSWER_BYTES;
+    struct net_shared *body =
+        sent.kind != HTTP_BODY_NONE ? answers_share(connection->base.server, format, sent.body) : NULL;
+    struct buffer *out = net_stream_output(connection->base.stream);
+    if (body == NULL)
+        http_write_response(out, &sent, keep_alive, head_only);
+    else if (http_write_head(out, &sent, net_shared_bytes(body).size, keep_alive, head_only))
+        net_stream_send_shared(connection->base.stream, body);
     count_response(connection, response->status);
     answered(connection);
 }

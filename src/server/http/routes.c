@@ -17,8 +17,10 @@ struct call {
 
 /* ---- requests for the host ---- */
 
-static enum error_code read_json(const struct http_request *http, bool for_app, struct buffer *out, struct error *error)
+static enum error_code read_json(const struct call *call, bool for_app, struct buffer *out, struct error *error)
 {
+    const struct http_request *http = call->http;
+    if (budget_check_json(call->server, http->body, error) != ERROR_OK) return error->code;
     struct slice type;
     enum error_code code = http_single_header(http, "content-type", &type, error);
     if (code == ERROR_OK) code = http_check_charset(type, error);
@@ -56,7 +58,7 @@ static enum error_code write_call(const struct call *call, struct slice argument
     } else if (body.size > 0 && arguments.size > 0) {
         code = error_set(error, ERROR_BAD_REQUEST, "arguments are in the body or in the query string, not in both");
     } else if (body.size > 0) {
-        code = read_json(call->http, kind != REQUEST_ADMIN, out, error);
+        code = read_json(call, kind != REQUEST_ADMIN, out, error);
     } else if (arguments.size > 0) {
         mp_write_raw(out, arguments);
     } else {
@@ -76,7 +78,7 @@ static enum error_code write_session(const struct call *call, struct request *re
     if (action != SESSION_OPEN && (!options_number(call->rest, &request->session) || request->session == 0))
         return error_set(error, ERROR_BAD_REQUEST, "a session is named by its number");
     bool valid = action != SESSION_RENEW || json.size == 0 ||
-                 (json_to_value(json, &value, NULL) == ERROR_OK &&
+                 (json.size <= SMALL_REQUEST_BYTES && json_to_value(json, &value, NULL) == ERROR_OK &&
                   mp_get_u64(buffer_slice(&value), "acknowledged", &acknowledged));
     session_body_write(out, action, acknowledged);
     buffer_deinit(&value);
@@ -165,7 +167,7 @@ static enum error_code browse(const struct call *call, struct error *error)
     struct buffer asked = {0};
     if (call->http->query.size > 0)
         return error_set(error, ERROR_BAD_REQUEST, "this path has no parameters: send the options as a JSON body");
-    enum error_code code = call->http->body.size > 0 ? read_json(call->http, false, &asked, error) : ERROR_OK;
+    enum error_code code = call->http->body.size > 0 ? read_json(call, false, &asked, error) : ERROR_OK;
     if (code == ERROR_OK) code = browse_state(call->connection, buffer_slice(&asked), error);
     buffer_deinit(&asked);
     return code;

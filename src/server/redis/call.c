@@ -18,6 +18,18 @@ struct resp_writer redis_writer(struct redis_client *client)
     return writer;
 }
 
+void redis_send_string(struct redis_client *client, struct slice string)
+{
+    const struct resp_writer out = redis_writer(client);
+    if (string.size < HOST_LARGE_RESULT_BYTES || client->announced != 0) {
+        resp_string(&out, string);
+        return;
+    }
+    buffer_append_format(out.out, "$%zu\r\n", string.size);
+    answers_send(&client->base, string);
+    buffer_append_text(net_stream_output(client->base.stream), "\r\n");
+}
+
 size_t redis_bytes_max(const struct redis_client *client)
 {
     size_t max = client->redis->server->settings->entry_bytes_max - BATCH_HEAD_BYTES;

@@ -133,7 +133,12 @@ static bool block(struct redis_client *client, struct slice result)
 static void send_reply(struct redis_client *client, const struct reply *reply)
 {
     const struct resp_writer out = redis_writer(client);
-    resp_reply(&out, reply->code, reply->body);
+    struct mp_reader reader = mp_reader_of(reply->body);
+    struct slice string;
+    if (reply->body.size >= HOST_LARGE_RESULT_BYTES && reply->code == ERROR_OK && mp_read_string(&reader, &string))
+        redis_send_string(client, string);
+    else
+        resp_reply(&out, reply->code, reply->body);
     finish_step(client);
 }
 
@@ -235,6 +240,8 @@ void redis_answer(struct redis_client *client, const struct reply *reply)
         answer_closed(client, reply);
         return;
     }
+    client->postponed = 0;
+    budget_release(&client->base);
     if (client->steps_done == client->steps.size || reply->code == ERROR_SHUTTING_DOWN) {
         end_wait(client);
         client->steps_done = client->steps.size;
@@ -309,6 +316,7 @@ static bool read_commands(struct redis_client *client)
             redis->server->metrics.redis_commands++;
         }
         net_stream_consume(client->base.stream, used);
+        budget_release(&client->base);
         if (redis->reply.size == 0) continue;
         add_reply(client, buffer_slice(&redis->reply));
         if (until_us == 0) {
@@ -331,6 +339,33 @@ static void close_client(void *context)
     buffer_deinit(&client->held);
     redis_forget(client);
     if (client->stage != REDIS_QUEUED) free_client(client);
+}
+
+static size_t queue_bytes(const struct redis_queue *queue)
+{
+    return queue->requests.bytes.size + queue->databases.bytes.size + queue->own.bytes.size;
+}
+
+/* Reports what the connection holds, and reserves memory for a large command that has begun or for a postponed reply.
+ * Returns false if the client must wait for that. */
+static bool claim_memory(struct redis_client *client, bool needs_input)
+{
+    size_t input = net_stream_input(client->base.stream).size;
+    size_t needed = needs_input ? budget_for_request(client->redis->server, input, redis_bytes_max(client)) : 0;
+    size_t kept = client->steps.size + queue_bytes(&client->queued) + queue_bytes(&client->executing) +
+                  client->watched.bytes.size + client->subscribed_bytes + client->held.size;
+    if (client->wait != NULL) kept += client->wait->block.size;
+    bool waits_for_node = client->stage == REDIS_QUEUED || client->stage == REDIS_RESUMES;
+    return budget_claim(&client->base, needed > 0 ? kept : kept + input, needed + client->postponed, waits_for_node);
+}
+
+/* The error is the reply to the command that waits for memory. */
+static void refuse(void *context, const struct error *error)
+{
+    struct redis_client *client = context;
+    const struct resp_writer out = redis_writer(client);
+    resp_failure(&out, error->code, slice_text(error->text));
+    connection_finish(&client->base);
 }
 
 /* Takes the connection as far as it can go now. */
@@ -356,10 +391,13 @@ static void pump(void *context)
         connection_finish(&client->base);
         return;
     }
-    if (client->stage == REDIS_RESUMES && !connection_is_backlogged(&client->base)) batches_add(client);
+    bool reads_command = needs_input && client->stage == REDIS_READS;
+    bool granted = claim_memory(client, reads_command);
+    if (client->stage == REDIS_RESUMES && granted && !connection_is_backlogged(&client->base)) batches_add(client);
     if (client->stage == REDIS_WAITS && client->base.pending.count == 0) submit_wait(client);
     size_t ahead = connection_is_anonymous(&client->base) ? REDIS_ANONYMOUS_BYTES_MAX : AHEAD_BYTES;
-    if (!needs_input && net_stream_input(client->base.stream).size > ahead)
+    if (client->redis->server->budget.is_short && ahead > SMALL_REQUEST_BYTES) ahead = SMALL_REQUEST_BYTES;
+    if (!granted || (!reads_command && net_stream_input(client->base.stream).size > ahead))
         net_stream_pause(client->base.stream);
     else
         net_stream_resume(client->base.stream);
@@ -382,6 +420,7 @@ void redis_accept(struct server *server, struct net_stream *stream)
         .anonymous_bytes_max = REDIS_ANONYMOUS_BYTES_MAX,
         .is_busy = is_busy,
         .close = close_client,
+        .refuse = refuse,
     };
     struct redis_client *client = connection_new(server, &type, stream, false);
     if (client == NULL) return;

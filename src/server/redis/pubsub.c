@@ -308,15 +308,15 @@ static void deliver(const struct subscription *to, struct slice channel, struct 
     if (!may_listen(client))
         disconnect(client, "its token is no longer valid, or lacks the role that the app asks for");
     size_t unread = net_stream_queued(client->base.stream) + client->held.size;
-    if (unread > client->redis->server->settings->client_queue_bytes_max)
-        disconnect(client, "it does not read its messages (client_queue_bytes_max)");
+    if (budget_drops_subscriber(client->redis->server, unread))
+        disconnect(client, "it does not read its messages (client_memory_max)");
     if (client->dropped) return;
     const struct resp_writer out = redis_writer(client);
     resp_head(&out, RESP_PUSH, to->pattern ? 4 : 3);
     resp_text(&out, to->pattern ? "pmessage" : "message");
     if (to->pattern) resp_string(&out, to->name);
     resp_string(&out, channel);
-    resp_string(&out, message);
+    redis_send_string(client, message);
 }
 
 /* Delivers the message to this node's subscribers. Without a message it counts those of all nodes. */

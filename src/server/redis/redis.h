@@ -77,6 +77,7 @@ struct redis_client {
     bool sealed;               /* no step may follow the last one */
     struct redis_client *next; /* in its lane or batch */
     uint32_t taken;            /* its calls in that batch */
+    size_t postponed;          /* the size of a reply for which there was no memory: its query is sent again; 0: none */
     struct redis_wait *wait;   /* null: it does not wait for a live query */
     enum redis_awaited awaited;
     bool quits;    /* the connection ends after the last step */
@@ -142,7 +143,9 @@ struct redis_command {
 
 /* ---- call.c ---- */
 struct resp_writer redis_writer(struct redis_client *client); /* writes to the connection, ahead of the steps */
-size_t redis_bytes_max(const struct redis_client *client);    /* of one call */
+/* Writes a bulk string to the connection, ahead of the steps. Clients share one copy of a large one. */
+void redis_send_string(struct redis_client *client, struct slice string);
+size_t redis_bytes_max(const struct redis_client *client); /* of one call */
 /* Returns `name`, which is the word in one case, filled up with zeros. It is empty if the word is too long. */
 const char *redis_name(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX]);
 /* Look up an upper-case name from redis_name among the commands of the app, or of the node. Null: there is none. */

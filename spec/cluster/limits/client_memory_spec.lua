@@ -1,0 +1,201 @@
+-- The budget client_memory_max: clients that stall hold a bounded amount of memory, and the others are still served.
+local base = require "native.base"
+local cluster = require "support.cluster"
+local resp = require "support.resp"
+local shell = require "support.shell"
+local sockets = require "support.sockets"
+
+local MIB = 1 << 20
+local APP = [[
+local fsm = { commands = {}, queries = {} }
+function fsm.init() return { writes = 0 } end
+function fsm.commands.write(state, args)
+  state.writes = state.writes + 1
+  return #(args.text or "")
+end
+function fsm.queries.text(_, args) return ("v"):rep(tonumber(args.size)) .. (args.last or "") end
+function fsm.queries.newest(state) return ("v"):rep(1 << 20) .. state.writes .. "." end
+return fsm
+]]
+
+local node = {}
+node.__index = node
+
+function node:metric(name)
+  return tonumber(assert(self.c:http("n1", "GET", "/metrics")).body:match("\nmoonclave_" .. name .. " (%d+)"))
+end
+
+function node:used() return self:metric 'limit_used{limit="client_memory"}' end
+
+function node:peak_bytes()
+  return 1024 * cluster.read_file("/proc/" .. self.c.nodes.n1.process.pid .. "/status"):match "VmHWM:%s*(%d+)"
+end
+
+function node:grew_less(bytes)
+  if os.getenv "LD_PRELOAD" then return end -- AddressSanitizer keeps what was freed
+  local grown = self:peak_bytes() - self.began_bytes
+  assert.is_true(grown < bytes, ("the node grew by %.1f MiB"):format(grown / MIB))
+end
+
+function node:closes_some()
+  cluster.eventually("stalled clients are closed", function() return self:metric "clients_closed_total" > 0 end)
+end
+
+function node:write(size)
+  local answer, why = self.c:http("n1", "POST", "/v1/command/write", ('{"text":"%s"}'):format(("w"):rep(size)))
+  assert.equal(tostring(size), answer and answer.body or why)
+end
+
+function node:read(size, last)
+  local answer, why = self.c:http("n1", "GET", ("/v1/query/text?size=%d&last=%s"):format(size, last))
+  assert(answer and answer.body == '"' .. ("v"):rep(size) .. last .. '"', answer and answer.body:sub(1, 300) or why)
+end
+
+function node:serves_others()
+  self:write(1)
+  self:write(300000)
+  self:read(300000, "other")
+end
+
+-- Runs `body` with n1 of a cluster, and with a crowd of raw connections. `options` may have `nodes` and `budget`.
+local function scenario(title, body, options)
+  options = options or {}
+  cluster.it(title, function()
+    cluster.in_folder(function(folder)
+      cluster.write_file(folder .. "/fsm.lua", APP)
+      local c <close> = cluster.started { nodes = options.nodes or 1, app = folder, redis = true, flags = {
+        "--client-memory-max=" .. (options.budget or "8MiB"), "--block-bytes-max=2MiB", "--request-timeout-ms=60s" } }
+      local crowd <close> = sockets.crowd()
+      local self = setmetatable({ c = c, http = c.nodes.n1.http_port, rpc = c.nodes.n1.port }, node)
+      self.began_bytes = self:peak_bytes()
+      body(self, crowd)
+      crowd:close()
+      cluster.eventually("all memory is free again", function() return self:used() < 65536, self:used() end)
+    end)
+  end)
+end
+
+local function get(query, headers) return ("GET /v1/query/%s HTTP/1.1\r\n%s\r\n"):format(query, headers or "") end
+
+local function call(id, method, arguments) return base.pack { 0, id, method, { arguments } } end
+
+describe("readers that stall", function()
+  scenario("share one copy of a live result, and then get the newest", function(self, crowd)
+    for _ = 1, 40 do crowd:open(self.http, get "newest?live"):read_until "data: " end
+    for _ = 1, 5 do self:write(1) end
+    assert.is_true(self:used() < 12 * MIB, self:used())
+    self:grew_less(24 * MIB)
+    local text = crowd[1]:read_until 'v5."\n\n'
+    assert.is_truthy(text:find('data: "' .. ("v"):rep(MIB) .. '0."\n\nid: ', 1, true))
+    assert.equal(0, self:metric "clients_closed_total")
+  end, { budget = "64MiB" })
+
+  scenario("share one copy of an equal answer on every port #extra", function(self, crowd)
+    for _ = 1, 10 do
+      crowd:open(self.http, get("text?size=" .. MIB)):read_until "vvv"
+      crowd:open(self.rpc, call(1, "text", { size = MIB })):read_until "vvv"
+      crowd:open(self.c.redis_port, "text size " .. MIB .. "\r\nPING\r\n"):read_until "vvv"
+    end
+    self:grew_less(20 * MIB)
+    assert.is_true(crowd[3]:read_until "PONG\r\n" == "$" .. MIB .. "\r\n" .. ("v"):rep(MIB) .. "\r\n+PONG\r\n")
+  end, { budget = "64MiB" })
+
+  local requests = {
+    ["HTTP"] = function(self, i) return self.http, get(("text?size=%d&last=%d"):format(MIB, i)) end,
+    ["HTTP, after the last answer of a connection #extra"] = function(self, i)
+      return self.http, get(("text?size=%d&last=%d"):format(MIB, i), "connection: close\r\n")
+    end,
+    ["msgpack-RPC #extra"] = function(self, i)
+      local calls = {}
+      for id = 1, 10 do calls[id] = call(id, "text", { size = MIB, last = i .. "." .. id }) end
+      return self.rpc, calls
+    end,
+    ["the Redis port #extra"] = function(self, i)
+      return self.c.redis_port, ("text size %d last %d\r\n"):format(MIB + i, i):rep(10)
+    end,
+  }
+  for protocol, request in pairs(requests) do
+    scenario("are closed when others need their memory, on " .. protocol, function(self, crowd)
+      for i = 1, 50 do crowd:open(request(self, i)) end
+      self:closes_some()
+      self:serves_others()
+      self:grew_less(36 * MIB)
+    end)
+  end
+end)
+
+describe("uploads that stall", function()
+  local text = ("x"):rep(1500000)
+  local uploads = {
+    ["HTTP"] = { "http", "POST /v1/command/write HTTP/1.1\r\ncontent-length: 1500001\r\n\r\n" },
+    ["HTTP in chunks #extra"] = { "http", "POST /a HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n200000\r\n" },
+    ["msgpack-RPC #extra"] = { "rpc", "\x94\0\1\xa5write\x91\xdb" .. (">I4"):pack(#text + 1) },
+  }
+  for protocol, upload in pairs(uploads) do
+    scenario("do not keep out other uploads, on " .. protocol, function(self, crowd)
+      for _ = 1, 30 do crowd:open(self[upload[1]], { upload[2], text }) end
+      self:closes_some()
+      self:serves_others()
+      self:grew_less(20 * MIB)
+    end)
+  end
+
+  scenario("do not keep out other uploads, on the Redis port #extra", function(self, crowd)
+    for _ = 1, 30 do
+      crowd:open(self.c.redis_port, { "*3\r\n$5\r\nwrite\r\n$4\r\ntext\r\n$1500001\r\n", text })
+    end
+    self:closes_some()
+    self:serves_others()
+    self:grew_less(20 * MIB)
+  end)
+
+  scenario("are told the way out when too many wait #extra", function(self, crowd)
+    for _ = 1, 300 do crowd:open(self.http, { uploads.HTTP[2], text:sub(1, 100000) }) end
+    local at = 20 -- the few whose turn has come are closed without an answer
+    while crowd[at]:read_until "}}" == "" do at = at + 1 end
+    assert.matches("^HTTP/1.1 429.*client_memory_max", crowd[at].text)
+    self:serves_others()
+  end)
+end)
+
+describe("clients that together need more than the budget", function()
+  scenario("are all served in turn, also through other nodes #extra", function(self)
+    local clients = {}
+    for i = 1, 12 do
+      clients[#clients + 1] = function() self:write(400000) end
+      clients[#clients + 1] = function() self:read(800000, tostring(i)) end
+      clients[#clients + 1] = function()
+        local client <close> = resp.connect(self.c.redis_port)
+        assert.equal(300000, client:call("write", "text", ("w"):rep(300000)))
+        assert.is_true(client:call("text", "size", 800000, "last", i) == ("v"):rep(800000) .. i)
+      end
+    end
+    if self.c:leader() == "n1" then self.c:http("n1", "POST", "/v1/leader/transfer", '{"id":"n2"}') end
+    cluster.all(clients)
+  end, { nodes = 3 })
+
+  scenario("cannot make the node decode JSON that would not fit", function(self)
+    local answer = assert(self.c:http("n1", "POST", "/v1/command/write", "[" .. ("1,"):rep(1000000) .. "1]"))
+    assert.equal(413, answer.status)
+    assert.matches("client_memory_max", answer.body)
+    self:grew_less(16 * MIB)
+  end)
+end)
+
+describe("a large answer", function()
+  cluster.it("arrives whole over TLS, also as the last one of its connection", function()
+    local c <close> = cluster.new { nodes = 1 }
+    shell.must("cd '%s' && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=node " ..
+      "-keyout key -out certificate 2>&1 && chmod 600 key && seq 150000 >sent", c.folder)
+    c.flags = { "--tls-cert=" .. c.folder .. "/certificate", "--tls-key=" .. c.folder .. "/key" }
+    c:launch()
+    local function curl(flags)
+      local line = "cd '%s' && curl -sSfk --noproxy '*' https://127.0.0.1:%d/kv/a %s"
+      local code, text = cluster.execute("sh", { "-c", line:format(c.folder, c.nodes.n1.http_port, flags) })
+      return code == 0, text
+    end
+    cluster.eventually("the value is stored", function() return curl "-X PUT --data-binary @sent" end)
+    assert(curl "-o kept && cmp sent kept")
+    assert(curl "-H 'connection: close' -o closed && cmp sent closed")
+  end)
+end)

@@ -1,0 +1,70 @@
+/*
+ * Large answers that go to many clients: the result of a live query, a published message, a popular value. The last few
+ * are remembered for a moment, so that each is encoded once and exists once, however many clients have yet to read it.
+ */
+#include "protocol/http/json.h"
+#include "server/connections.h"
+
+static void forget(struct budget *budget, struct shared_answer *answer)
+{
+    budget->answer_bytes -= answer->value.size;
+    net_shared_unref(answer->encoded);
+    buffer_deinit(&answer->value);
+    *answer = (struct shared_answer){0};
+}
+
+static bool matches(const struct shared_answer *answer, enum answer_format format, struct slice value)
+{
+    if (answer->encoded == NULL || answer->format != format) return false;
+    return slice_equal(value, format == ANSWER_JSON ? buffer_slice(&answer->value) : net_shared_bytes(answer->encoded));
+}
+
+struct net_shared *answers_share(struct server *server, enum answer_format format, struct slice value)
+{
+    if (value.size < HOST_LARGE_RESULT_BYTES) return NULL;
+    struct budget *budget = &server->budget;
+    struct shared_answer *oldest = &budget->answers[0];
+    for (struct shared_answer *at = budget->answers; at < budget->answers + SHARED_ANSWERS; at++) {
+        if (matches(at, format, value)) {
+            at->used_ms = net_turn_ms(server->net);
+            return at->encoded;
+        }
+        if (at->used_ms < oldest->used_ms) oldest = at;
+    }
+    /* While memory is short, only the newest answer is remembered. */
+    if (budget->is_short) answers_forget(server, UINT64_MAX);
+    forget(budget, oldest);
+    struct buffer encoded = {0};
+    if (format == ANSWER_BYTES) {
+        buffer_append_slice(&encoded, value);
+    } else if (json_from_value(value, &encoded, NULL) == ERROR_OK) {
+        buffer_append_slice(&oldest->value, value);
+        budget->answer_bytes += value.size;
+    } else {
+        buffer_deinit(&encoded);
+        return NULL;
+    }
+    oldest->format = format;
+    oldest->used_ms = net_turn_ms(server->net);
+    return oldest->encoded = net_shared_new(server->net, &encoded);
+}
+
+void answers_send(struct connection *connection, struct slice bytes)
+{
+    struct net_shared *shared = answers_share(connection->server, ANSWER_BYTES, bytes);
+    if (shared != NULL)
+        net_stream_send_shared(connection->stream, shared);
+    else
+        buffer_append_slice(net_stream_output(connection->stream), bytes);
+}
+
+bool answers_forget(struct server *server, uint64_t before_ms)
+{
+    struct budget *budget = &server->budget;
+    bool remain = false;
+    for (struct shared_answer *at = budget->answers; at < budget->answers + SHARED_ANSWERS; at++) {
+        if (at->encoded != NULL && at->used_ms < before_ms) forget(budget, at);
+        remain |= at->encoded != NULL;
+    }
+    return remain;
+}
