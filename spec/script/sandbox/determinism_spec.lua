@@ -184,6 +184,7 @@ describe("the limit of memory gives the same outcome", function()
       local all = {}
       for i = 1, 1000 do all[i] = { function() return i, all end, pairs { b = 1, a = 2 }, ("a b"):gmatch "%a" } end]] },
     { "handles", "local rows = {} for i, row in pairs(state.rows) do rows[i % 7] = row end" },
+    { "handles that were collected", "for _ = 1, 30 do for _, row in pairs(state.rows) do local _ = row.id end end" },
     { "tables that were stored", "for i = 1, 200 do state.last = { i, { state.rows[i] } } end" },
     { "copies of the state", "local a, b = copy(state.rows), copy(state.rows)" },
     { "errors that were caught", [[
@@ -201,6 +202,13 @@ describe("the limit of memory gives the same outcome", function()
   it("for a recursion", function()
     sweep { body = [[local function f(d) local s = ("x"):rep(900) if d == 0 then linger() else f(d - 1) end end f(n)]],
       limit = MEMORY, low = 100, high = 2000 }
+  end)
+
+  it("for the operands of a long expression, and for a recursion through metamethods", function()
+    sweep { body = "select(1, " .. ("('x'):rep(n), "):rep(20) .. "0)", limit = MEMORY, low = 1000, high = 100000 }
+    sweep { body = [[local t = {}
+      setmetatable(t, { __index = function(_, d) return d > 0 and ("x"):rep(50000) == t[d - 1] end })
+      return t[n] ]], limit = MEMORY, low = 1, high = 60 }
   end)
 
   it("within a pcall, and in the handler of an xpcall", function()

@@ -30,6 +30,11 @@ local function fields(value)
   return table.concat(list)
 end
 
+local MAKER = [[(function()
+  local function make() return ("x"):rep(300000) end
+  return setmetatable({}, { __index = make, __tostring = make, __len = function() return 100 end })
+end)()]]
+
 local function keeping(making) return "local keep = {} for i = 1, 1e9 do " .. making .. " keep[i] = t end" end
 
 local function script(text)
@@ -53,6 +58,22 @@ describe("a command cannot make the process hold much more than command_memory_m
     { "rawset", keeping(FILL .. "for j = 1, 129 do rawset(t, -j, nil) end") },
     { "table.move", keeping(FILL .. "table.move({}, -129, -1, -129, t)") },
     { "table.remove", keeping("local t = { ('x'):rep(129):byte(1, -1) } for _ = 1, 129 do table.remove(t) end") },
+    { "operands that wait for a metamethod", [[local t = {}
+      setmetatable(t, { __index = function() return ("x"):rep(300000) == t.x end }) return t.x]] },
+    { "the buffers of gsub", [[local s = ("x"):rep(300000)
+      local function f(c) return c == "a" and s or ("ab"):gsub(".", f) end f()]] },
+    { "the arguments of C functions", [[local function f() return table.concat(setmetatable({}, { __index = f }),
+      ("x"):rep(300000), 1, 1) end f()]] },
+    { "the remains of an error", [[local function f() pcall(function()
+      local s = ("x"):rep(300000) local _ <close> = setmetatable({}, { __close = f }) error() end) end f()]] },
+    { "operands that wait for a function with varargs", [[local function f(...)
+      return ("x"):rep(300000) == f(1, ...) end f(]] .. NILS .. ")" },
+    { "the results of table.unpack", "table.unpack(" .. MAKER .. ", 1, 100)" },
+    { "the elements of table.sort", "table.sort(" .. MAKER .. ")" },
+    { "the arguments of string.format",
+      "local t = " .. MAKER .. " return ('%.1s'):rep(100):format(" .. ("t, "):rep(99) .. "t)" },
+    { "the operands of one expression", "local s = ('x'):rep(300000) select(1, " .. ("s .. 1, "):rep(100) .. "0)" },
+    { "the fields of one constructor", "local t = { " .. fields "('x'):rep(200000)" .. "}" },
     { "compiled code", keeping(("local t = load %q"):format(("_ = function() end "):rep(50))) },
     { "a constructor in Lua 5.1", script(keeping("local t = { " .. NILS .. " }")) },
     { "assignments in Lua 5.1",
@@ -64,6 +85,20 @@ describe("a command cannot make the process hold much more than command_memory_m
       assert.is_true(bytes < 8 * MIB, ("%d MiB: %s"):format(bytes // MIB, message))
     end)
   end
+end)
+
+describe("a long computation that holds little", function()
+  it("runs within pcalls, a sort and a metamethod, and may call deeper for a moment", function()
+    assert.is_true(support.value([[
+      local inner = setmetatable({}, { __index = function() return ("a"):gsub("a", function() end) end })
+      local outer = setmetatable({}, { __index = function()
+        for i = 1, 500000 do if i % 50 == 0 then local _ = inner.x end end
+        return true
+      end })
+      local function pass(f, ...) return (f(...)) end
+      return pass(pass, pass, pcall, pcall, pcall, table.sort, { 1, 2 }, function() return outer.x end)
+    ]], { settings = { command_memory_max = MIB } }))
+  end)
 end)
 
 describe("a table with empty slots", function()

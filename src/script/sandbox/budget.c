@@ -61,23 +61,24 @@ static void collect_all(struct budget *budget)
 
 /* Only the census decides. A small memory_used proves that the command is not even near its limit, so the census is
  * skipped then. A node whose history makes memory_used large takes longer, and gives the same answer. */
-static bool holds_too_much(lua_State *L, struct budget *budget)
+static bool holds_too_much(lua_State *L, struct budget *budget, int in_use)
 {
-    if (budget->retained > budget->memory_max) return true;
-    struct limit_use use = {budget->retained + census_bytes_bound(budget->memory_used), budget->memory_max};
+    const uint64_t unseen = budget->retained + budget->steps_obscured * BYTES_PER_STEP;
+    if (unseen > budget->memory_max) return true;
+    struct limit_use use = {unseen + census_bytes_bound(budget->memory_used), budget->memory_max};
     if (limit_is_near(use)) collect(budget);
-    use.used = budget->retained + census_bytes_bound(budget->memory_used);
-    if (limit_is_near(use)) use.used = budget->retained + census_bytes(L, use.max - budget->retained);
+    use.used = unseen + census_bytes_bound(budget->memory_used);
+    if (limit_is_near(use)) use.used = unseen + census_bytes(L, use.max - unseen, in_use);
     if (use.used > budget->memory_peak) budget->memory_peak = use.used;
     return use.used > use.max;
 }
 
 /* The census takes a time that grows with the square of the depth, so in a deep recursion it is made less often. */
-static bool is_census_due(lua_State *L, const struct budget *budget)
+static bool is_census_due(lua_State *L, uint64_t steps_since)
 {
     lua_Debug frame;
-    if (budget->steps_since_census < budget->memory_max / CENSUS_BYTES) return false;
-    return !lua_getstack(L, (int)fmin(sqrt((double)budget->steps_since_census * CENSUS_CALLS), CALLS_MAX), &frame);
+    if (steps_since < budget_of(L)->memory_max / CENSUS_BYTES) return false;
+    return !lua_getstack(L, (int)fmin(sqrt((double)steps_since * CENSUS_CALLS), CALLS_MAX), &frame);
 }
 
 /* Takes the steps of one tick, and returns why the command must end. */
@@ -85,14 +86,19 @@ static enum budget_stop check_limits(lua_State *L, struct budget *budget)
 {
     budget->steps_left -= STEPS_PER_TICK;
     budget->slice_left -= STEPS_PER_TICK;
-    budget->steps_since_census += STEPS_PER_TICK + budget->charged;
+    const uint64_t steps = STEPS_PER_TICK + budget->charged;
+    budget->steps_since_census += steps;
+    budget->steps_since_operands += steps;
     budget->charged = 0;
     if (budget->steps_left < 0) return BUDGET_STEPS;
     budget->ticked_in_script = budget->lua51;
     if (census_is_too_deep(L, budget->had_large_block)) return BUDGET_STACK;
-    if (!is_census_due(L, budget)) return BUDGET_RUNS;
+    const bool is_due = is_census_due(L, budget->steps_since_census);
+    if (is_due || budget->steps_obscured > 0)
+        budget->steps_obscured = census_is_obscured(L, is_due) ? budget->steps_obscured + steps : 0;
+    if (!is_due) return BUDGET_RUNS;
     budget->steps_since_census = 0;
-    return holds_too_much(L, budget) ? BUDGET_MEMORY : BUDGET_RUNS;
+    return holds_too_much(L, budget, 0) ? BUDGET_MEMORY : BUDGET_RUNS;
 }
 
 /* Raises the error of a spent budget, whose position is on top. The texts here are for the steps and the stack; the
@@ -199,6 +205,7 @@ void budget_begin(struct budget *budget)
     budget->commands++;
     budget->steps_left = (int64_t)budget->steps_max;
     budget->charged = budget->steps_since_census = budget->retained = budget->memory_peak = 0;
+    budget->steps_since_operands = budget->steps_obscured = 0;
     budget->stop = BUDGET_RUNS;
     budget->block_refused = budget->compiling = false;
     lua_sethook(budget->L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
@@ -256,6 +263,14 @@ void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size)
 void budget_retain(lua_State *L, uint64_t bytes)
 {
     budget_of(L)->retained += bytes;
+}
+
+void budget_check_operands(lua_State *L, int in_use)
+{
+    struct budget *budget = budget_of(L);
+    if (!is_census_due(L, budget->steps_since_operands)) return;
+    budget->steps_since_operands = 0;
+    if (holds_too_much(L, budget, in_use)) budget_end(L, BUDGET_MEMORY);
 }
 
 bool budget_take(struct budget *budget, uint64_t steps)

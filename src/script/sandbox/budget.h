@@ -53,7 +53,9 @@ struct budget {
     int64_t steps_left;
     uint64_t charged; /* The steps that were charged since the last tick. */
     uint64_t steps_since_census;
-    int64_t slice_left; /* The steps until a sliced coroutine yields. */
+    uint64_t steps_since_operands; /* The steps since the last census that has read the operands of an expression. */
+    uint64_t steps_obscured;       /* The steps for which census_is_obscured has been true without a break. */
+    int64_t slice_left;            /* The steps until a sliced coroutine yields. */
     bool sliced;
     bool running;          /* A command has begun, and has not finished. */
     bool in_script;        /* A client's script runs on its share of the steps. */
@@ -106,6 +108,8 @@ void budget_charge_bytes(lua_State *L, uint64_t bytes);
 void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size);
 /* Counts memory that the census cannot see, from now until the command ends. */
 void budget_retain(lua_State *L, uint64_t bytes);
+/* Makes a census if one is due, which reads the first `in_use` registers of the calling Lua function. Raises. */
+void budget_check_operands(lua_State *L, int in_use);
 /* Takes steps without raising. false: too few are left, and nothing was taken. */
 bool budget_take(struct budget *budget, uint64_t steps);
 /* Ends the command: raises now and in every further instruction. */

@@ -54,6 +54,9 @@ bool sandbox_sealed(lua_State *L, int at); /* Is the table such a proxy? */
 void sandbox_base_functions(lua_State *L);
 void sandbox_string_functions(lua_State *L);
 void sandbox_table_functions(lua_State *L);
+/* Is it table.sort or table.unpack? Is it string.format? The census reads the slots of these functions. */
+bool sandbox_table_gathers(lua_CFunction function);
+bool sandbox_string_gathers(lua_CFunction function);
 struct slice sandbox_check_text(lua_State *L, int at); /* Returns a string argument. A number becomes its text. */
 int sandbox_next(lua_State *L);
 int sandbox_tostring(lua_State *L);

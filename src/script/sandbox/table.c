@@ -272,6 +272,11 @@ static int table_sort(lua_State *L)
 
 /* ---- the library ---- */
 
+bool sandbox_table_gathers(lua_CFunction function)
+{
+    return function == table_sort || function == table_unpack;
+}
+
 void sandbox_table_functions(lua_State *L)
 {
     static const luaL_Reg functions[] = {

@@ -23,6 +23,9 @@
  * Empty slots: the census cannot see the slots of a table that hold nil. So the slots of a large constructor count
  * while it runs, and then its table is replaced by a compact copy. Each assignment of nil is reported in advance.
  *
+ * Operands: at a tick, the census cannot tell a function's temporary registers from stale ones. So an expression with
+ * many calls or concatenations reports how many registers it uses.
+ *
  * Scopes: the census (census.h) reads the variables that the debug information calls active. Lua's compiler leaves some
  * active where their registers hold stale values. Here their scopes are made exact.
  */
@@ -46,6 +49,7 @@ enum {
     GETUPVAL = 9,
     SETUPVAL = 10,
     GETTABLE = 12,
+    GETFIELD = 14,
     SETTABUP = 15,
     SETTABLE = 16,
     SETFIELD = 18,
@@ -66,6 +70,7 @@ enum {
     EQ = 57,
     EQK = 60,
     TEST = 66,
+    CALL = 68,
     FORLOOP = 73,
     FORPREP = 74,
     TFORPREP = 75,
@@ -82,6 +87,7 @@ enum {
 #define LOADI_ZERO     0xffff
 #define SMALL_ZERO     0x7f
 #define FREE_SLOTS     8 /* A constructor or closure with so few slots is not charged. */
+#define FREE_OPERANDS  8 /* An expression reports its operands after so many calls or concatenations. */
 #define FREE_HASH      4 /* This operand of NEWTABLE reserves FREE_SLOTS fields. */
 #define FLAG_K         (1u << 15)
 #define LOOP_MAX       0x1ffff
@@ -99,6 +105,7 @@ struct instruction {
     int new_pc;   /* Where the instruction begins in the new code, with all that is put before it. */
     int reserved; /* The value of CHARGE_RESERVE for a constructor's NEWTABLE and for its last SETLIST. */
     bool guarded;
+    bool reports;   /* CHARGE_OPERANDS goes before the instruction */
     bool may_clear; /* the instruction may assign nil into a table */
     bool ends_list; /* the last SETLIST of a constructor that may have many items */
 };
@@ -402,8 +409,22 @@ static void write_charge_of(const struct function *f, enum charge_event event, i
     write_call(out, LOADI | (uint32_t)(LOADI_ZERO + value) << 15, (uint32_t)f->registers, METHOD_EQ, event);
 }
 
+/* An expression begins where the first temporary register is loaded. Nothing can go before a call whose arguments end
+ * at the top of the stack. */
+static void find_long_expressions(struct function *f)
+{
+    for (int pc = 0, results = 0; pc < f->count; pc++) {
+        struct instruction *now = &f->code[pc];
+        int op = op_of(*now);
+        bool computes = op == CALL || op == CONCAT, loads = (op <= GETFIELD && op != SETUPVAL) || op == NEWTABLE;
+        if ((computes || loads) && a_of(*now) == now->locals) results = 0;
+        now->reports = computes && ++results > FREE_OPERANDS && b_of(*now) > 0;
+    }
+}
+
 static void write_charge(const struct function *f, int pc, struct buffer *out)
 {
+    if (f->code[pc].reports) write_charge_of(f, CHARGE_OPERANDS, a_of(f->code[pc]), out);
     if (op_of(f->code[pc]) == VARARG && c_of(f->code[pc]) == 0) write_charge_of(f, CHARGE_VARARGS, 0, out);
     if (f->code[pc].reserved > 0) write_charge_of(f, CHARGE_RESERVE, f->code[pc].reserved, out);
     for (int slots = slots_of(f, pc); slots > FREE_SLOTS; slots -= LOADI_ZERO)
@@ -617,6 +638,7 @@ static uint8_t rewrite_function(struct pass *pass, struct buffer *out)
     find_targets(&f);
     find_writes(&f, !pass->lua51);
     find_list_ends(&f);
+    find_long_expressions(&f);
     lay_out_code(pass, &f);
     if (f.code[f.count].new_pc > JUMP_ZERO) pass->too_long = f.code[0].line;
     buffer_append_slice(out, f.head);

@@ -30,6 +30,7 @@ enum charge_event {
     CHARGE_EMPTY_SLOT, /* The next instruction assigns nil into the value. */
     CHARGE_RESERVE,    /* A constructor takes so many times RESERVE_SLOTS slots, or gives them back if negative. */
     CHARGE_COMPACT,    /* A constructor has made the value. The event returns a copy without empty slots. */
+    CHARGE_OPERANDS,   /* A long expression holds operands. The value is the number of registers that are in use. */
 };
 #define RESERVE_SLOTS 16
 /* These names mean something in Lua 5.4. They have a suffix in the text, which is taken off in the dump. */

@@ -2,8 +2,8 @@
 #include "script/sandbox/write_guards/census.h"
 
 #include "base/hash.h"
+#include "script/sandbox/sandbox.h"
 #include "script/sandbox/write_guards/bytecode.h"
-#include "script/sandbox/write_guards/write_guards.h"
 
 #include <string.h>
 
@@ -23,6 +23,7 @@ struct census {
     size_t seen_count, seen_capacity;
     const void *function; /* The previous frame's function and its registers, cached for recursions. */
     int registers;
+    int shift; /* The slots that the previous frame, the callee, has added to the current one: see shift_of. */
 };
 
 /* ---- each value counts once ---- */
@@ -118,35 +119,79 @@ static int slots_of(lua_State *L, const lua_Debug *frame)
     return count;
 }
 
+/* A function with `...` moves its frame above its arguments, which then look like slots of its caller. */
+static int shift_of(lua_State *L, lua_Debug *frame)
+{
+    int varargs = 0;
+    lua_getinfo(L, "uS", frame);
+    if (!frame->isvararg || *frame->what == 'C') return 0;
+    for (; lua_getlocal(L, frame, -varargs - 1); varargs++) lua_pop(L, 1);
+    return 1 + frame->nparams + varargs;
+}
+
+/* Is it a C function that collects any number of values from metamethods? These have only their own values in slots. */
+static bool gathers(lua_CFunction function)
+{
+    return sandbox_table_gathers(function) || sandbox_string_gathers(function);
+}
+
 /* Registers that hold neither a variable nor an operand have stale values of earlier calls, unless the collector has
  * cleared them. The census must not read those. A function that waits in a call shows only the registers below the
  * callee, and has written all of them. A function that a hook or a metamethod has interrupted shows all its registers,
- * and only its named variables are safe. The slots of a C function are never read: those of a pcall that closes
- * variables are the remains of the functions that the error has ended. */
-static void count_frame(struct census *census, lua_Debug *frame)
+ * and only its named variables and the first `in_use` are safe. The slots of most C functions are not read: those of a
+ * pcall that closes variables are the remains of the functions that the error has ended. */
+static void count_frame(struct census *census, lua_Debug *frame, int in_use)
 {
     lua_State *L = census->L;
-    int slots = slots_of(L, frame);
+    int slots = slots_of(L, frame), own = slots - census->shift;
+    census->shift = shift_of(L, frame);
     census->bytes += CENSUS_CALL + (uint64_t)slots * CENSUS_SLOT;
     lua_getinfo(L, "f", frame);
-    bool is_lua = !lua_iscfunction(L, -1);
-    if (is_lua && lua_topointer(L, -1) != census->function) {
+    lua_CFunction function = lua_tocfunction(L, -1);
+    if (!function && lua_topointer(L, -1) != census->function) {
         census->function = lua_topointer(L, -1);
         census->registers = bytecode_registers(L);
     }
     reach(census);
-    if (!is_lua) return;
+    if (function && !gathers(function)) return;
+    if (function || own < census->registers) in_use = own;
     for (int i = -1; lua_getlocal(L, frame, i); i--) reach(census); /* the varargs */
-    for (int i = 1; i <= slots; i++) {
+    for (int i = 1; i <= own; i++) {
         const char *name = lua_getlocal(L, frame, i);
-        if (slots < census->registers || *name != '(' || strcmp(name, "(for state)") == 0)
+        if (i <= in_use || *name != '(' || strcmp(name, "(for state)") == 0)
             reach(census);
         else
             lua_pop(L, 1);
     }
 }
 
-uint64_t census_bytes(lua_State *L, uint64_t bytes_max)
+/* Does count_frame leave out values of a frame that has a callee? A pcall that closes nothing has only a boolean. */
+static bool is_opaque(lua_State *L, lua_Debug *frame, int shift)
+{
+    int own = slots_of(L, frame) - shift, top = lua_gettop(L);
+    lua_getinfo(L, "f", frame);
+    lua_CFunction function = lua_tocfunction(L, -1);
+    bool opaque = function ? !gathers(function) : own >= bytecode_registers(L);
+    if (function && own == 1 && lua_getlocal(L, frame, 1) && lua_isboolean(L, -1)) opaque = false;
+    lua_settop(L, top);
+    return opaque;
+}
+
+bool census_is_obscured(lua_State *L, bool thorough)
+{
+    lua_Debug callee, frame, caller;
+    if (!thorough && lua_getstack(L, SHALLOW_CALLS, &frame)) return true;
+    if (!lua_getstack(L, 0, &callee) || !lua_getstack(L, 1, &frame)) return false;
+    int opaque = 0;
+    for (int level = 2; opaque < OPAQUE_CALLS && lua_getstack(L, level, &caller); level++) {
+        opaque += is_opaque(L, &frame, shift_of(L, &callee));
+        callee = frame;
+        frame = caller;
+    }
+    return opaque == OPAQUE_CALLS;
+}
+
+uint64_t census_bytes(lua_State *L, uint64_t bytes_max, int in_use)
 {
     int top = lua_gettop(L);
     struct census census = {.L = L, .bytes_max = bytes_max, .seen_at = top + 1, .pending_at = top + 2};
@@ -154,7 +199,7 @@ uint64_t census_bytes(lua_State *L, uint64_t bytes_max)
     lua_pushnil(L);
     lua_newtable(L);
     for (int level = 0; census.bytes <= bytes_max && lua_getstack(L, level, &frame); level++)
-        count_frame(&census, &frame);
+        count_frame(&census, &frame, level == 1 ? in_use : 0);
     while (census.bytes <= bytes_max && census.pending > 0) {
         bool is_table = lua_rawgeti(L, census.pending_at, census.pending--) == LUA_TTABLE;
         (is_table ? count_table : count_function)(&census, top + 3);

@@ -33,9 +33,10 @@ enum {
     CENSUS_CODE = 8,         /* each byte of source text that a command loads */
 };
 
-#define CALLS_MAX   10000  /* The most nested calls. A walk over all of them takes a fraction of a second. */
-#define SLOTS_MAX   200000 /* The most stack slots at a tick. Before the next tick they cannot reach Lua's own limit. */
-#define LARGE_BYTES (SLOTS_MAX * sizeof(lua_Number)) /* A stack in a smaller block has fewer than SLOTS_MAX slots. */
+#define CALLS_MAX    10000 /* The most nested calls. A walk over all of them takes a fraction of a second. */
+#define OPAQUE_CALLS 3
+#define SLOTS_MAX    200000 /* The most stack slots at a tick. They cannot reach Lua's limit before the next. */
+#define LARGE_BYTES  (SLOTS_MAX * sizeof(lua_Number)) /* A stack in a smaller block has fewer than SLOTS_MAX slots. */
 /* Lua interns short strings, so whether one is allocated depends on the VM's history. None has a larger block. */
 #define SHORT_STRING_BYTES 96
 
@@ -46,11 +47,15 @@ static inline uint64_t census_bytes_bound(uint64_t allocated)
     return allocated * (8 / sizeof(void *));
 }
 
-/* Call these two functions in a hook. Both take a time that grows with the square of the number of nested calls. */
+/* Call these functions in a hook or an event. Their time grows with the square of the number of nested calls. */
 
 /* Returns the bytes that the running thread holds, and stops counting above `bytes_max`. What the app made while it
- * loaded (frozen.c) does not count. Runs no Lua code and makes no string. Raises only if the system has no memory. */
-uint64_t census_bytes(lua_State *L, uint64_t bytes_max);
+ * loaded (frozen.c) does not count. Runs no Lua code and makes no string. Raises only if the system has no memory.
+ * In an event, `in_use` is the number of its caller's registers that are known to be in use. */
+uint64_t census_bytes(lua_State *L, uint64_t bytes_max, int in_use);
+/* Are OPAQUE_CALLS or more of the waiting calls such that the census cannot read all their values? Unless `thorough`,
+ * a deep stack gives true without a look. */
+bool census_is_obscured(lua_State *L, bool thorough);
 /* Is the stack above CALLS_MAX or SLOTS_MAX? `had_large_block`: the VM may have a block of LARGE_BYTES or more. */
 bool census_is_too_deep(lua_State *L, bool had_large_block);
 

@@ -60,6 +60,7 @@ static int charge_event(lua_State *L)
     case CHARGE_VARARGS: budget_charge(L, weigh_varargs(L)); break;
     case CHARGE_EMPTY_SLOT: sandbox_count_empty_slot(L, 2); break;
     case CHARGE_RESERVE: budget_retain(L, (uint64_t)(lua_tointeger(L, 2) * RESERVE_SLOTS * CENSUS_SLOT)); break;
+    case CHARGE_OPERANDS: budget_check_operands(L, (int)lua_tointeger(L, 2)); break;
     case CHARGE_COMPACT: sandbox_compact(L); break;
     }
     return 1;
