@@ -84,6 +84,8 @@ end
 local function machine_of(node)
   local machine = { commands = {}, hash_value = 0 }
   node.machine = machine
+  -- A command or query that begins with "long" runs in the background until the spec calls host:background_done().
+  local function postponed() return machine.pace == "foreground" or node.host:interrupted() end
   return {
     configure = not node.options.no_configure and function(settings) machine.settings = settings end or nil,
     load = function(entry, bundle, config)
@@ -93,6 +95,7 @@ local function machine_of(node)
       return bundle:match "BROKEN" and "fsm.lua:1: it is broken" or nil
     end,
     apply = function(entry, body)
+      if body:match "^long" and postponed() then return "", "timeout" end
       local other = node.on_apply and node.on_apply(entry, body)
       machine.commands[#machine.commands + 1] = { entry = entry, body = body }
       machine.hash_value = machine.hash_value * 31 + #body + entry.index
@@ -102,6 +105,7 @@ local function machine_of(node)
       return other or ("done %d %s"):format(#machine.commands, body)
     end,
     query = function(body)
+      if body:match "^long" and postponed() then return "", "timeout" end
       if node.on_query then node.on_query(body) end
       if body:match "^exhaust" then return "", "internal" end
       return ("answer %d %s"):format(#machine.commands, body)
@@ -123,29 +127,22 @@ local function machine_of(node)
     end,
     restore_feed = function(bytes) return files.machine_feed(machine, bytes) end,
     restore_finish = function(entry, hash) return files.machine_finish(machine, entry, hash) end,
-    upgrade_begin = function(entry, bundle)
-      assert(not machine.upgrade, "an upgrade begins before the last one has ended")
+    pace = function(pace) machine.pace = pace end,
+    -- A bundle with "N steps" runs in the background for N calls of Node:migrate.
+    upgrade = function(entry, bundle)
       assert(not machine.staged, "an upgrade begins while a state is staged")
-      local from = machine.version or 1
+      local from, steps = machine.version or 1, math.tointeger(bundle:match "(%d+) steps")
       local to = math.tointeger(bundle:match "version (%d+)") or from
       if bundle:match "BROKEN" then return "script_error", "fsm.lua:1: it is broken", from, to end
-      machine.upgrade = { bundle = bundle, loaded_at = entry, version = to,
-        left = math.tointeger(bundle:match "(%d+) steps") or 1 }
+      machine.upgrade = steps and machine.pace == "foreground" and { left = steps } or nil
+      if steps and postponed() then return "timeout", "it is long", from, to end
+      if not steps and node.on_upgrade then node.on_upgrade() end
+      if bundle:match "EXHAUST" and not node.strong then return "internal", "no memory", from, to end
+      if bundle:match "RAISES" then return "script_error", "migrate: it raises", from, to end
+      machine.bundle, machine.loaded_at, machine.version = bundle, entry, to
+      machine.hash_value = machine.hash_value * 31 + to
       return nil, nil, from, to
     end,
-    upgrade_step = function()
-      local upgrade = machine.upgrade
-      if node.on_upgrade then node.on_upgrade(upgrade) end
-      upgrade.left = upgrade.left - 1
-      if upgrade.left > 0 then return true end
-      machine.upgrade = nil
-      if upgrade.bundle:match "EXHAUST" and not node.strong then return false, "internal", "no memory" end
-      if upgrade.bundle:match "RAISES" then return false, "script_error", "migrate: it raises" end
-      machine.bundle, machine.loaded_at, machine.version = upgrade.bundle, upgrade.loaded_at, upgrade.version
-      machine.hash_value = machine.hash_value * 31 + upgrade.version
-      return false
-    end,
-    upgrade_end = function() machine.upgrade = nil end,
     -- What `node.on_stage` answers, the name of an error and its text, is what feeding or taking ends with.
     stage_begin = function(entry, bundle, settings)
       machine.staged_under = settings
@@ -297,9 +294,19 @@ function Node:identity()
   return { id = self.id, incarnation = self.disk.incarnation, cluster = self.host:hello().cluster }
 end
 
+-- Does one step of the upgrade that is in the background. Returns false if there is none.
+function Node:migrate()
+  local upgrade = self.machine.upgrade
+  if not upgrade then return false end
+  if self.on_upgrade then self.on_upgrade() end
+  upgrade.left = upgrade.left - 1
+  if upgrade.left == 0 or self.host:interrupted() then self.host:background_done() end
+  return true
+end
+
 function Node:turn()
   local turns = 0
-  while self.host and not self.fatal and self.host:turn() do
+  while self.host and not self.fatal and (self.host:turn() or self:migrate()) do
     turns = turns + 1
     assert(turns < 10000, "a turn without end")
   end

@@ -132,6 +132,7 @@ static int new (lua_State *L)
 static int close(lua_State *L)
 {
     struct world *world = luaL_checkudata(L, 1, HOST_TYPE);
+    world->L = L;
     host_free(world->host);
     world->host = NULL;
     luaL_unref(L, LUA_REGISTRYINDEX, world->table);
@@ -226,6 +227,23 @@ static int timer(lua_State *L)
     struct world *world = check_world(L);
     host_timer(world->host);
     return finish(world, 0);
+}
+
+/* host:background_done(): runs the call that is in the background, and reports that */
+static int end_background(lua_State *L)
+{
+    struct world *world = check_world(L);
+    world->run(world->job);
+    host_background_done(world->host);
+    return finish(world, 0);
+}
+
+/* host:interrupted(): does the host want the call in the background to end? */
+static int interrupted(lua_State *L)
+{
+    const struct world *world = luaL_checkudata(L, 1, HOST_TYPE);
+    lua_pushboolean(L, world->interrupt != NULL && atomic_load(world->interrupt));
+    return 1;
 }
 
 static int stop(lua_State *L)
@@ -673,6 +691,8 @@ int luaopen_native_host(lua_State *L)
         {"start", start},
         {"turn", turn},
         {"timer", timer},
+        {"background_done", end_background},
+        {"interrupted", interrupted},
         {"stop", stop},
         {"persisted", persisted},
         {"bootstrapped", bootstrapped},

@@ -19,6 +19,10 @@ struct world {
     struct host *host;
     int table;   /* registry: {ports, machine} */
     int problem; /* registry: what was raised first; LUA_NOREF: nothing */
+
+    void (*run)(void *job); /* the last call that was given to the background */
+    void *job;
+    const atomic_bool *interrupt; /* of that call */
 };
 
 /* Raises the first error of a port or of the machine, if there was one. Otherwise returns `results`. */
@@ -493,11 +497,10 @@ static inline enum error_code machine_restore_finish(void *context, const struct
     return take_failure(L, error);
 }
 
-static inline enum error_code machine_upgrade_begin(void *context, const struct machine_entry *entry,
-                                                    struct slice bundle, struct machine_versions *versions,
-                                                    struct error *error)
+static inline enum error_code machine_upgrade(void *context, const struct machine_entry *entry, struct slice bundle,
+                                              struct machine_versions *versions, struct error *error)
 {
-    lua_State *L = begin(context, MACHINE, "upgrade_begin");
+    lua_State *L = begin(context, MACHINE, "upgrade");
     push_stamps(L, entry);
     push_slice(L, bundle);
     call(context, 2, 4);
@@ -506,21 +509,27 @@ static inline enum error_code machine_upgrade_begin(void *context, const struct 
     return take_failure(L, error);
 }
 
-static inline enum error_code machine_upgrade_step(void *context, uint64_t work_max, bool *more, struct error *error)
+/* The Lua function gets "foreground" or "background". */
+static inline void machine_pace(void *context, struct machine_pace pace)
 {
-    lua_State *L = begin(context, MACHINE, "upgrade_step");
-    lua_pushinteger(L, (lua_Integer)work_max);
-    call(context, 1, 3);
-    *more = lua_toboolean(L, -3);
-    enum error_code code = take_failure(L, error);
-    lua_pop(L, 1);
-    return code;
+    struct world *world = context;
+    world->interrupt = pace.interrupt;
+    lua_pushstring(begin(world, MACHINE, "pace"), pace.interrupt != NULL ? "background" : "foreground");
+    call(world, 1, 0);
 }
 
-static inline void machine_upgrade_end(void *context)
+/* The job runs in host:background_done(), or when the host waits for it. */
+static inline void port_background(void *context, void (*run)(void *job), void *job)
 {
-    begin(context, MACHINE, "upgrade_end");
-    call(context, 0, 0);
+    struct world *world = context;
+    world->run = run;
+    world->job = job;
+}
+
+static inline void port_background_wait(void *context)
+{
+    struct world *world = context;
+    world->run(world->job);
 }
 
 static inline enum error_code machine_stage_begin(void *context, const struct settings *settings,
@@ -588,6 +597,8 @@ static const struct host_ports world_ports = {
     .send_clock_request = port_send_clock_request,
     .send_state_note = port_send_state_note,
     .peers = port_peers,
+    .background = port_background,
+    .background_wait = port_background_wait,
     .applying = port_applying,
     .store_consistency = port_store_consistency,
     .dump_divergence = port_evidence,
@@ -618,9 +629,8 @@ static const struct machine world_machine = {
     .restore_begin = machine_restore_begin,
     .restore_feed = machine_restore_feed,
     .restore_finish = machine_restore_finish,
-    .upgrade_begin = machine_upgrade_begin,
-    .upgrade_step = machine_upgrade_step,
-    .upgrade_end = machine_upgrade_end,
+    .upgrade = machine_upgrade,
+    .pace = machine_pace,
     .stage_begin = machine_stage_begin,
     .stage_feed = machine_stage_feed,
     .stage_take = machine_stage_take,

@@ -62,35 +62,72 @@ static int machine_fail_allocation(lua_State *L)
     return 0;
 }
 
-/* machine:upgrade_begin(bundle, entry): as upgrade */
-static int machine_upgrade_begin(lua_State *L)
+/* ---- long calls, as a host makes them ---- */
+
+/* These belong to the machine that was paced last. */
+static struct machine unpaced;
+static struct machine_pace foreground;
+static atomic_bool interrupt;
+static lua_Integer repeated;
+
+/* Makes a call, and repeats it in the background if it was too long. */
+#define PACED(call) \
+    enum error_code code = unpaced.call; \
+    if (code != ERROR_TIMEOUT) return code; \
+    repeated++; \
+    unpaced.pace(fsm, (struct machine_pace){.interrupt = &interrupt}); \
+    code = unpaced.call; \
+    unpaced.pace(fsm, foreground); \
+    return code
+
+static enum error_code paced_apply(void *fsm, const struct machine_entry *entry, struct slice body,
+                                   struct buffer *reply)
 {
-    struct machine_object *self = check_machine(L, 1);
-    struct machine_entry entry = check_entry(L, 3);
-    struct machine_versions versions;
-    struct error error;
-    enum error_code code = self->machine.upgrade_begin(self->fsm, &entry, check_slice(L, 2), &versions, &error);
-    return push_upgrade(L, code, &error, &versions);
+    PACED(apply(fsm, entry, body, reply));
 }
 
-/* machine:upgrade_step(work) -> "ok", more; or a code and its text */
-static int machine_upgrade_step(lua_State *L)
+static enum error_code repeat_query(void *fsm, struct slice body, struct buffer *reply)
 {
-    struct machine_object *self = check_machine(L, 1);
-    struct error error;
-    bool more = false;
-    enum error_code code = self->machine.upgrade_step(self->fsm, (uint64_t)luaL_checkinteger(L, 2), &more, &error);
-    if (code) return push_error(L, code, &error);
-    lua_pushstring(L, error_name(code));
-    lua_pushboolean(L, more);
-    return 2;
+    PACED(query(fsm, body, reply));
 }
 
-static int machine_upgrade_end(lua_State *L)
+/* An interrupted query has no reply, and the binding needs one. */
+static enum error_code paced_query(void *fsm, struct slice body, struct buffer *reply)
+{
+    enum error_code code = repeat_query(fsm, body, reply);
+    if (code == ERROR_TIMEOUT) buffer_append_byte(reply, 0xc0);
+    return code;
+}
+
+static enum error_code paced_fire(void *fsm, const struct machine_entry *entry, bool skip, struct machine_timer *timer,
+                                  struct buffer *reply)
+{
+    PACED(fire(fsm, entry, skip, timer, reply));
+}
+
+static enum error_code paced_upgrade(void *fsm, const struct machine_entry *entry, struct slice bundle,
+                                     struct machine_versions *versions, struct error *error)
+{
+    PACED(upgrade(fsm, entry, bundle, versions, error));
+}
+
+/* machine:pace(steps, interrupts, us) -> how many calls were repeated since the last time. From now on, calls get so
+ * many steps, and microseconds, in the foreground. With `interrupts`, they are interrupted in the background. */
+static int machine_pace(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
-    self->machine.upgrade_end(self->fsm);
-    return 0;
+    foreground.steps_max = (uint64_t)luaL_checkinteger(L, 2);
+    foreground.us_max = (uint64_t)luaL_optinteger(L, 4, 0);
+    atomic_store(&interrupt, lua_toboolean(L, 3));
+    if (self->machine.apply != paced_apply) unpaced = self->machine;
+    unpaced.pace(self->fsm, foreground);
+    self->machine.apply = paced_apply;
+    self->machine.query = paced_query;
+    self->machine.fire = paced_fire;
+    self->machine.upgrade = paced_upgrade;
+    lua_pushinteger(L, repeated);
+    repeated = 0;
+    return 1;
 }
 
 /* machine:stage_begin(bundle, entry, settings), stage_feed(bytes), stage_take(bundle, entry, last, hash): as those of
@@ -154,9 +191,7 @@ int luaopen_native_machine(lua_State *L)
         {"bytes", machine_bytes},
         {"has", machine_has},
         {"fail_allocation", machine_fail_allocation},
-        {"upgrade_begin", machine_upgrade_begin},
-        {"upgrade_step", machine_upgrade_step},
-        {"upgrade_end", machine_upgrade_end},
+        {"pace", machine_pace},
         {"stage_begin", machine_stage_begin},
         {"stage_feed", machine_stage_feed},
         {"stage_take", machine_stage_take},

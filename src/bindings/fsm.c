@@ -286,7 +286,7 @@ static int machine_upgrade_whole(lua_State *L)
     struct machine_entry entry = check_entry(L, 3);
     struct machine_versions versions;
     struct error error;
-    enum error_code code = machine_upgrade(&self->machine, &entry, check_slice(L, 2), &versions, &error);
+    enum error_code code = self->machine.upgrade(self->fsm, &entry, check_slice(L, 2), &versions, &error);
     return push_upgrade(L, code, &error, &versions);
 }
 

@@ -222,7 +222,8 @@ static int upgrade(lua_State *L)
     struct machine_versions versions;
     struct error error = {0};
     if (!host->apply->app_loaded) return 0;
-    error.code = machine_upgrade(&host->machine, &host->system->entry, check_slice(L, 2), &versions, &error);
+    error.code =
+        host->machine.upgrade(host->machine.context, &host->system->entry, check_slice(L, 2), &versions, &error);
     raise_if_failed(L, &error);
     replica->upgraded = true;
     lua_pushinteger(L, versions.from);

@@ -7,7 +7,8 @@
  * arrive later, as calls from outside. After any calls the owner calls host_turn once: it proposes all waiting commands
  * in one step, asks for all reads in one round, and applies a slice of entries.
  *
- * The host runs on one thread. Memory handed to `persist` stays valid until its completion is reported.
+ * The host runs on one thread; only a long call of the machine runs on another (ports.background). Memory handed to
+ * `persist` stays valid until its completion is reported.
  */
 #ifndef MOONCLAVE_HOST_HOST_H
 #define MOONCLAVE_HOST_HOST_H
@@ -126,6 +127,12 @@ struct host_ports {
      * transport sends it again on open connections. */
     void (*peers)(void *context, const struct host_peer *peers, size_t count);
 
+    /* Calls run(job) on another thread, so that Raft goes on during a long call of the machine. One job at a time. It
+     * completes with host_background_done. background_wait blocks until the job has returned, and then there is no
+     * completion. Both may be null: calls of the machine then run at once, however long they take. */
+    void (*background)(void *context, void (*run)(void *job), void *job);
+    void (*background_wait)(void *context);
+
     /* Reports that the machine is about to apply this entry, or with 0 that it has returned. If the process dies, the
      * last index reported here is the entry that crashed it, and the next process passes it in
      * host_options.crash_marker. It is called for every command, so it must be cheap. May be null. */
@@ -210,6 +217,11 @@ void host_bootstrapped(struct host *host, enum error_code code, const struct err
 void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries, size_t count,
                    enum error_code code, const struct error *error);
 void host_snapshot_done(struct host *host, const struct host_snapshot_report *report);
+
+/* ---- the background ---- */
+void host_background_done(struct host *host);
+/* Returns true while the machine runs in the background. Nobody may look at the machine or its state then. */
+bool host_machine_busy(const struct host *host);
 
 /* ---- network ---- */
 /* Fills in the hello that this node sends first on a connection. Its configuration is borrowed until the next call on
@@ -356,6 +368,7 @@ void host_clock_text(int64_t off_ms, char *out, size_t size); /* "1.5 days ahead
 /* Counters since the start, for specs and metrics. */
 struct host_counters {
     uint64_t live_runs;     /* of live queries */
+    uint64_t long_calls;    /* calls of the machine that ran in the background */
     uint64_t proposals;     /* entries proposed here as the leader */
     uint64_t propose_steps; /* PROPOSE events; proposals / propose_steps is the mean size of a batch */
     uint64_t reads, read_rounds;

@@ -37,6 +37,7 @@ struct node {
     struct store_entries last_entries; /* of the log at the start, for host_last_commands */
     struct log_thread *log_thread;
     struct snapshot_thread *snapshot_thread;
+    struct machine_thread *machine_thread;
     volatile uint64_t *crash_marker; /* the mapped page; null: there is none */
     struct fsm *fsm;
     struct host *host;
@@ -77,12 +78,19 @@ _Noreturn void node_fatal(void *node, const struct error *error);
 /* ---- ports.c ---- */
 struct host_ports ports_for_host(struct node *node);
 struct server_ports ports_for_server(struct node *node);
-void ports_start_threads(struct node *node); /* starts the log thread and the snapshot thread */
+void ports_start_threads(struct node *node); /* starts the threads for the log, snapshots and long calls */
 void ports_stopped(void *node);              /* ends the event loop after this turn */
 
 /* ---- trim.c: returns freed memory to the system ---- */
 void trim_open(struct node *node);
 void trim_close(struct node *node);
+
+/* ---- machine_thread.c ---- */
+void machine_thread_open(struct node *node);
+void machine_thread_run(void *node, void (*run)(void *job), void *job); /* host_ports.background */
+void machine_thread_wait(void *node);                                   /* host_ports.background_wait */
+void machine_thread_collect(struct node *node);                         /* tells the host if the job has returned */
+void machine_thread_close(struct node *node);                           /* no job may be running */
 
 /* ---- app.c: the scripts ---- */
 void app_open(struct node *node);

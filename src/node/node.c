@@ -54,6 +54,7 @@ static bool turn(void *context)
 {
     struct node *node = context;
     if (node->host == NULL || node->workers == NULL) return false;
+    server_machine_idle(node->server);
     net_run_deferred(node->net);
     bool more = host_turn(node->host);
     /* A host that has more to do gets its next turn when the messages and writes of this one have left. */
@@ -73,6 +74,7 @@ static void woken(void *context)
     snapshot_thread_gather(node->snapshot_thread);
     log_thread_collect(node->log_thread);
     snapshot_thread_report(node->snapshot_thread);
+    machine_thread_collect(node);
 }
 
 /* ---- stopping ---- */
@@ -215,6 +217,7 @@ static void close_all(struct node *node)
     snapshot_thread_stop(node->snapshot_thread);
     log_thread_stop(node->log_thread);
     host_free(node->host);
+    machine_thread_close(node);
     snapshot_thread_free(node->snapshot_thread);
     log_thread_free(node->log_thread);
     if (__lsan_do_leak_check != NULL) fsm_free(node->fsm); /* only for leak checks: freeing can take seconds */

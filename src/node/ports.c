@@ -142,6 +142,8 @@ struct host_ports ports_for_host(struct node *node)
         .send_clock_request = peers_send_clock_request,
         .send_state_note = peers_send_state_note,
         .peers = peers_set,
+        .background = machine_thread_run,
+        .background_wait = machine_thread_wait,
         .applying = crash_marker_set,
         .store_consistency = divergence_marker_write,
         .dump_divergence = divergence_dump_begin,
@@ -222,6 +224,7 @@ void ports_start_threads(struct node *node)
 {
     const struct log_thread_events log = {node, persisted, bootstrapped, log_was_read, node_fatal};
     const struct snapshot_thread_events snapshots = {node, snapshot_done, node_fatal};
+    machine_thread_open(node);
     node->log_thread = log_thread_start(node->store, &log, net_wake, node->net);
     node->snapshot_thread =
         snapshot_thread_start(node->store, node->log_thread, node->options->data, &snapshots, net_wake, node->net);

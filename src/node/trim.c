@@ -10,6 +10,7 @@
 #include "state/state.h"
 
 #define STEP_PAUSE_MS 1
+#define BUSY_PAUSE_MS 100
 #define PAUSE_MIN_MS  2000
 #define PAUSE_MAX_MS  20000
 #define PAUSE_FACTOR  100 /* the pause after trimming malloc, as a multiple of the processor time that it took */
@@ -18,6 +19,10 @@ static void trim(uv_timer_t *timer)
 {
     struct node *node = timer->data;
     uint64_t pause_ms = STEP_PAUSE_MS;
+    if (host_machine_busy(node->host)) { /* another thread is using Lua and the slabs */
+        uv_timer_start(timer, trim, BUSY_PAUSE_MS, 0);
+        return;
+    }
     fsm_collect(node->fsm);
     if (!state_release_memory()) {
         uint64_t began_ns = budget_cpu_ns();

@@ -30,8 +30,9 @@ struct connection {
     struct pending_list pending;
     struct claim claim;
     struct deferred deferred;
-    bool ended;    /* the client sends no more */
-    bool asked;    /* a request of the client has been checked, so its role is known */
+    struct deferred *after_machine; /* is deferred when the machine is no longer busy; null: nothing waits for that */
+    bool ended;                     /* the client sends no more */
+    bool asked;                     /* a request of the client has been checked, so its role is known */
     bool reserved; /* the connection is beyond clients_max, so only operators' short requests are served */
 };
 

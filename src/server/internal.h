@@ -60,7 +60,8 @@ struct server {
     struct host *host; /* null before server_start */
     const struct settings *settings;
     uint64_t started_ms;
-    bool caught_up; /* the node has once applied all that was committed, so it knows roles and revoked names */
+    bool waits_for_machine; /* a connection may have `after_machine` */
+    bool caught_up;         /* the node has once applied all that was committed, so it knows roles and revoked names */
     bool stopping, closed;
 
     struct server_app app;

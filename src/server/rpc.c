@@ -45,7 +45,8 @@ struct rpc_client {
     uint64_t backup_id;      /* of the last message about the backup */
     uint64_t cluster;        /* the id of the cluster that the client expects; 0: any */
     struct console *console; /* keeps the globals of its Lua; null: the client has run none */
-    struct deferred slice;   /* is listed while its Lua runs */
+    struct deferred slice;   /* runs its Lua */
+    bool evaluating;         /* its Lua has not ended; unless `slice` is listed, it waits for the machine */
     uint64_t eval_id;        /* of the message that waits for that Lua */
     bool paused;             /* the client is not read for now */
 };
@@ -231,9 +232,10 @@ static enum error_code authenticate(struct rpc_client *client, uint64_t id, stru
 
 /* ---- Lua that runs on this node, in slices beside the node's other work ---- */
 
-static const struct state *console_state(void *server)
+static const struct state *console_state(void *context)
 {
-    return fsm_state(((struct server *)server)->fsm);
+    const struct server *server = context;
+    return host_machine_busy(server->host) ? NULL : fsm_state(server->fsm); /* a finalizer may ask at any time */
 }
 
 static void console_report(void *server, const char *method, struct buffer *out)
@@ -249,8 +251,14 @@ static void run_slice(void *context)
     struct buffer out = {0};
     struct error error;
     enum error_code code;
+    if (host_machine_busy(client->base.server->host)) {
+        client->base.after_machine = &client->slice;
+        client->base.server->waits_for_machine = true;
+        return;
+    }
     if (client->base.ended && net_stream_hung_up(client->base.stream)) console_cancel(client->console);
-    if (console_step(client->console, SLICE_US, &out, &code, &error))
+    client->evaluating = console_step(client->console, SLICE_US, &out, &code, &error);
+    if (client->evaluating)
         net_defer(client->base.server->net, &client->slice);
     else if (code == ERROR_OK)
         send_reply(client, client->eval_id, &(struct reply){ERROR_OK, buffer_slice(&out)});
@@ -263,7 +271,7 @@ static enum error_code eval(struct rpc_client *client, uint64_t id, struct slice
 {
     const struct console_ports ports = {client->base.server, console_state, console_report};
     struct slice text;
-    if (client->slice.listed)
+    if (client->evaluating)
         return error_set(error, ERROR_OVERLOADED,
                          "this connection is already running something: console/cancel ends it");
     if (!read_one_string(params, &text))
@@ -271,6 +279,7 @@ static enum error_code eval(struct rpc_client *client, uint64_t id, struct slice
     if (client->console == NULL) client->console = console_new(&ports);
     if (console_begin(client->console, text, error) != ERROR_OK) return error->code;
     client->eval_id = id;
+    client->evaluating = true;
     client->slice = (struct deferred){.run = run_slice, .context = client};
     net_defer(client->base.server->net, &client->slice);
     return ERROR_OK;
@@ -341,7 +350,7 @@ static enum error_code serve(struct rpc_client *client, uint64_t id, const struc
     case OPERATION_EVENTS: return subscribers_poll(&client->base, id, params, error);
     case OPERATION_EVAL: return eval(client, id, params, error);
     case OPERATION_CANCEL:
-        if (client->slice.listed) console_cancel(client->console);
+        if (client->evaluating) console_cancel(client->console);
         return send_nil(client, id);
     case OPERATION_AUTH: return authenticate(client, id, params, error);
     case OPERATION_EXPECT: return expect_cluster(client, id, params, error);
@@ -427,7 +436,7 @@ static void pump(void *context)
     if (!reserve_input(client) || client->paused)
         net_stream_pause(connection->stream);
     else if (connection->ended && connection->pending.count == 0 && !server->ports.backup_is_busy(client->backup) &&
-             !client->slice.listed)
+             !client->evaluating)
         connection_finish(connection);
     else
         net_stream_resume(connection->stream);

@@ -92,7 +92,8 @@ struct sim_trim {
     X(deploys)                                         /* nobody deploys another version */ \
     X(limits)                                          /* default limits instead of small ones */ \
     X(clocks)                                          /* nobody sets a wall clock to another day or year */ \
-    X(bandwidth)                                       /* no link is slow */
+    X(bandwidth)                                       /* no link is slow */ \
+    X(long_calls)                                      /* no command or query takes long */
 /* clang-format on */
 
 enum sim_calm {
@@ -140,6 +141,7 @@ struct sim_options {
     struct slice next;   /* a bundle that is deployed at some moment of the run; empty: none */
     bool late;           /* half of the messages between nodes are late, so that elections meet many old ones */
     bool slow_links;     /* some links have little bandwidth; false: drawn */
+    bool long_calls;     /* some commands and queries take many election timeouts; false: drawn */
     bool manual;         /* there are no faults, clients or phases: everything comes from the calls below */
     uint64_t steps_max;  /* the run ends after so many core steps, without a check of progress; 0: never */
     bool outcome_only;   /* check only what clients and disks notice, to show that a mutant does harm */
@@ -201,7 +203,8 @@ struct sim_options {
     X(deploys_asked) X(deploys_again) /* a repeated request */ X(deploys_done) X(deploys_same) /* it already runs */ \
     X(deploys_stale) /* another one was to be replaced */ X(deploys_failed) /* by its code */ \
     X(deploys_restored) /* with a snapshot */ X(deploys_in_snapshot) /* while one is taken */ \
-    X(deploys_sliced) /* in more than one turn */ \
+    X(long_commands) X(long_queries) X(long_deploys) /* done in the background */ \
+    X(long_interrupted) /* not wanted any more */ X(long_abandoned) /* for a stop, a crash or a snapshot */ \
     /* of the real store only */ \
     X(store_crashes)       /* during a write or a checkpoint */ \
     X(store_failed_opens)  /* because of a crash or an I/O error */ \

@@ -151,3 +151,32 @@ void state_table_set_tag(struct state_table *table, uint32_t tag)
 {
     table->tag = tag;
 }
+
+/* ---- counting ---- */
+
+struct key_count {
+    uint64_t keys, max;
+};
+
+static void visit_count(struct state_key key, struct state_slot *slot, void *context)
+{
+    struct key_count *count = context;
+    (void)key;
+    if (slot->type == STATE_TABLE && count->keys <= count->max)
+        count->keys += state_count_deep(slot->table, count->max - count->keys);
+}
+
+uint64_t state_count_deep(const struct state_table *table, uint64_t max)
+{
+    struct key_count count = {table->count, max};
+    if (table->nested > 0 && count.keys <= max) table_each(table, visit_count, &count);
+    return count.keys;
+}
+
+uint64_t state_count_below(const struct state_table *table, struct state_key key, uint64_t max)
+{
+    struct state_item *item;
+    if (table->nested == 0) return 0;
+    struct state_slot slot = table_find(table, key, &item);
+    return slot.type == STATE_TABLE ? state_count_deep(slot.table, max) : 0;
+}

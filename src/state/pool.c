@@ -47,6 +47,8 @@ static struct {
     struct slab *with_bare; /* the chunks that have bare slabs */
 } pool;
 
+static const struct state_lock *lock; /* null: only one thread uses the pool */
+
 static struct slab *start_of(void *inside, size_t bytes)
 {
     return (void *)((uint8_t *)inside - (uintptr_t)inside % bytes);
@@ -173,9 +175,8 @@ bool state_release_memory(void)
     return false;
 }
 
-void *pool_alloc(size_t size)
+static void *take_block(size_t size)
 {
-    if (SANITIZED || size > BLOCK_MAX) return memory_alloc(size);
     struct slab *slab = pool.open[pool_round(size) / POOL_STEP];
     if (!slab) slab = open_slab(pool_round(size));
     void *block = slab->freed;
@@ -188,16 +189,37 @@ void *pool_alloc(size_t size)
     return block;
 }
 
-void pool_free(void *block, size_t size)
+static void return_block(void *block, size_t size)
 {
-    if (SANITIZED || size > BLOCK_MAX) {
-        memory_free(block);
-        return;
-    }
     struct slab *slab = start_of(block, SLAB_BYTES), **open = &pool.open[pool_round(size) / POOL_STEP];
     assert(slab->size == pool_round(size) && slab->used > 0 && block != slab->freed);
     *(void **)block = slab->freed;
     slab->freed = block;
     if (slab->used-- == slab->capacity) enlist(open, slab);
     if (slab->used == 0 && (slab != *open || slab->next)) close_slab(slab); /* the last one of a size stays open */
+}
+
+void state_share_memory(const struct state_lock *with)
+{
+    lock = with;
+}
+
+void *pool_alloc(size_t size)
+{
+    if (SANITIZED || size > BLOCK_MAX) return memory_alloc(size);
+    if (lock) lock->acquire(lock->context);
+    void *block = take_block(size);
+    if (lock) lock->release(lock->context);
+    return block;
+}
+
+void pool_free(void *block, size_t size)
+{
+    if (SANITIZED || size > BLOCK_MAX) {
+        memory_free(block);
+        return;
+    }
+    if (lock) lock->acquire(lock->context);
+    return_block(block, size);
+    if (lock) lock->release(lock->context);
 }

@@ -284,4 +284,19 @@ void state_encode_value(struct state_value value, struct buffer *out);
 /* Stops when `out` has more than bytes_max in total: then false, and the bytes in `out` are useless. */
 bool state_encode_within(const struct state_table *table, struct buffer *out, size_t bytes_max);
 
+/* ---- large trees and threads ---- */
+
+/* These two count the keys in a table, or in the value of one of its keys, at all depths. A packed record counts as
+ * empty. They stop at some number above `max`. */
+uint64_t state_count_deep(const struct state_table *table, uint64_t max);
+uint64_t state_count_below(const struct state_table *table, struct state_key key, uint64_t max);
+
+/* All trees of a process share their memory. With a lock, two threads may use different trees at once. The lock is
+ * borrowed until it is replaced by null. Call this only while one thread uses the trees. */
+struct state_lock {
+    void *context;
+    void (*acquire)(void *context), (*release)(void *context);
+};
+void state_share_memory(const struct state_lock *lock);
+
 #endif

@@ -210,7 +210,6 @@ return {
   ["host/members/policy.c admission_of remove: free == NULL"] = "any free slot will do",
   ["host/replica/apply.c hold bound: apply->held_at > apply->held_capacity / 2"] = MEMORY,
   ["host/replica/apply.c apply_new remove: type_rows[entry->type] == NULL"] = "every type has a row",
-  ["host/replica/apply.c apply_entry remove: deploying(host)"] = "deploy_abandon does nothing without a deploy",
   ["host/replica/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_turn calls it only on a leader",
   ["host/requests/host.c apply_turn bound: host->apply->reported >= host->apply->committed"] = SPEED,
   ["host/replica/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",

@@ -305,10 +305,10 @@ describe("a deploy that a node dies of", function()
   end)
 end)
 
-describe("a deploy that takes many turns", function()
+describe("a deploy that takes long", function()
   local BUNDLE = "version 2 in 50 steps"
 
-  -- A node's machine counts the slices it does, of so many microseconds.
+  -- A node's machine counts the steps it does, of so many microseconds.
   local function counted(node, us)
     local steps = 0
     node.on_upgrade = function()
@@ -323,13 +323,14 @@ describe("a deploy that takes many turns", function()
     for _, node in ipairs(w.nodes) do
       if node.host then
         node.host:turn()
+        node:migrate()
         node:flush()
       end
     end
     w:deliver_all()
   end
 
-  -- The node is in the middle of it: k slices are done.
+  -- The node is in the middle of it: k steps are done.
   local function halfway(w, node, k, us)
     local request_id = w.n1:admin("deploy", { bundle = BUNDLE, replaces = hash_of(FIRST) })
     local steps = counted(node, us or 0)
@@ -352,11 +353,10 @@ describe("a deploy that takes many turns", function()
     local status = w.n1.host:status()
     assert.same({ before.applied_index, before.state_hash, before.app },
       { status.applied_index, status.state_hash, status.app })
-    assert.equal(1, w.n1:logged("^info switches to the app %x+ at index %d+ %(its version 2, before 1%): " ..
-      "commands and queries wait"))
+    assert.equal(1, w.n1:logged("^info switches to the app %x+ at index %d+: commands and queries wait"))
     local command, stale, query = w.n1:submit "b", w.n1:query("x", { stale = true }), w.n1:query "y"
     for _ = 1, 10 do once(w) end
-    assert.equal(13, steps()) -- one slice a turn: there is no clock for more
+    assert.equal(13, steps())
     assert.same({}, { w.n1.replies[request_id], w.n1.replies[command], w.n1.replies[stale], w.n1.replies[query] })
     status = w.n1.host:status()
     assert.is_true(status.commit_index > before.commit_index + 1)
@@ -366,23 +366,9 @@ describe("a deploy that takes many turns", function()
     assert.equal(50, steps())
     assert.equal("ok", (w.n1:reply_to(request_id)))
     assert.equal("ok done 2 b", w.n1:answer(command))
-    assert.equal("ok answer 2 x", w.n1:answer(stale))
-    assert.equal("ok answer 2 y", w.n1:answer(query))
+    assert.equal("ok answer 1 x", w.n1:answer(stale)) -- queries go before the next entry
+    assert.equal("ok answer 1 y", w.n1:answer(query))
     same_everywhere(w)
-  end)
-
-  it("goes by the clock where turns are limited by it", function()
-    local w <close> = world.new { nodes = 1, settings = support.NEVER }
-    w.n1.options.bundle, w.n1.options.apply_slice_us = FIRST, 500
-    w:bootstrap()
-    w:elect "n1"
-    w:settle()
-    local request_id, steps = halfway(w, w.n1, 1, 100)
-    local done = steps()
-    for _ = 1, 2 do w.n1.host:turn() end -- messages and writes leave in the first
-    assert.equal(done + 5, steps())
-    w:settle()
-    assert.equal("ok", (w.n1:reply_to(request_id)))
   end)
 
   it("is told in the status", function()
@@ -394,8 +380,9 @@ describe("a deploy that takes many turns", function()
     assert.equal(0, w.n1.host:status().deploying_at)
   end)
 
-  it("that took very many is kept by a snapshot, so that no start does it again", function()
+  it("that took a second is kept by a snapshot, so that no start does it again", function()
     local w <close> = cluster(1)
+    counted(w.n1, 2000)
     for steps = 499, 500 do
       assert.equal("ok", (deploy(w, w.n1, ("version %d in %d steps"):format(steps, steps))))
       local taken = w.n1.disk.snapshot
@@ -479,7 +466,7 @@ describe("a deploy that takes many turns", function()
     end
     local begun = w.n3.machine.upgrade
     w.n3.machine.upgrade.left = 1 << 40
-    w.n3.turn = function(node) node.host:turn() end
+    w.n3.turn = function(node) node.host:turn() node:migrate() end
     w:advance(500)
     write(w, w.n1, "b")
     for _, node in ipairs { w.n1, w.n2 } do node:admin "snapshot" end
@@ -508,7 +495,7 @@ describe("a deploy that takes many turns", function()
     for _, node in ipairs { w.n1, w.n2 } do node:start { crash_index = index, crashes = 2 } end
     w:connect("n1", "n2")
     w.n3.machine.upgrade.left = 1 << 40
-    w.n3.turn = function(node) node.host:turn() end
+    w.n3.turn = function(node) node.host:turn() node:migrate() end
     w:advance(5000)
     local leader = w.n1.role == "leader" and w.n1 or w.n2
     assert.equal(index, leader.host:status().halted_at)

@@ -202,14 +202,14 @@ static enum error_code spoil_apply(void *context, const struct machine_entry *en
                                    struct buffer *reply)
 {
     enum error_code code = extension_of_machine(context)->machine.apply(context, entry, body, reply);
-    if (code != ERROR_INTERNAL) divergence_spoil(((struct sim_machine *)context)->node, reply);
+    if (code != ERROR_INTERNAL && code != ERROR_TIMEOUT) divergence_spoil(((struct sim_machine *)context)->node, reply);
     return code;
 }
 
 static enum error_code spoil_query(void *context, struct slice body, struct buffer *reply)
 {
     enum error_code code = extension_of_machine(context)->machine.query(context, body, reply);
-    divergence_spoil(((struct sim_machine *)context)->node, reply);
+    if (code != ERROR_TIMEOUT) divergence_spoil(((struct sim_machine *)context)->node, reply);
     return code;
 }
 

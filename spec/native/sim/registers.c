@@ -14,15 +14,12 @@
 
 #include <string.h>
 
-#define SLICES_MAX 6 /* of an upgrade */
-
 struct registers {
     struct sim_node *node;
     struct code {
         int64_t number; /* of its version */
         uint64_t drawn; /* when it was loaded */
     } own;
-    uint64_t slices;     /* left in an upgrade */
     int64_t form;        /* the state's: the number of the version that wrote it */
     uint64_t migrations; /* a hash of all its migrations */
     uint64_t version;    /* index of the last command that changed the state */
@@ -67,10 +64,9 @@ static void run_code(struct registers *machine, const struct machine_entry *entr
     machine->own.drawn = version > 1 ? hash_pair(entry->seed, entry->index) : 0;
 }
 
-static enum error_code begin_upgrade(void *context, const struct machine_entry *entry, struct slice bundle,
-                                     struct machine_versions *versions, struct error *error)
+static enum error_code upgrade(struct registers *machine, const struct machine_entry *entry, struct slice bundle,
+                               struct machine_versions *versions, struct error *error)
 {
-    struct registers *machine = context;
     const struct sim *sim = machine->node->sim;
     unsigned found = versions_find(sim, bundle);
     const struct app_version *next = found > 0 ? &extension_of(sim)->versions[found] : NULL;
@@ -79,45 +75,21 @@ static enum error_code begin_upgrade(void *context, const struct machine_entry *
     versions->to = next->number;
     if (next->kind == VERSION_ONE_WAY && versions->from > versions->to)
         return error_set(error, ERROR_SCRIPT, "there is no way back from version %d", (int)versions->from);
-    machine->slices = versions->from == versions->to ? 1 : 1 + entry->seed % SLICES_MAX;
+    bool odd = next->kind == VERSION_PICKY && machine->version % 2 == 1;
+    if (next->number != machine->own.number && (next->kind == VERSION_FAILS || odd))
+        return error_set(error, ERROR_SCRIPT, "migrate from version %d: it fails", (int)machine->own.number);
+    if (next->number != machine->own.number) make_over(machine, next->number, entry->index);
+    run_code(machine, entry, found);
     return ERROR_OK;
 }
 
-/* The code that ends an upgrade; a poisoned one ends the node. */
-static enum error_code upgraded(struct registers *machine, raft_index index, enum error_code code)
-{
-    return poison_kills_deploy(machine->node, index) ? ERROR_INTERNAL : code;
-}
-
-/* An upgrade takes a few slices; the last one does the work. */
-static enum error_code machine_upgrade_begin(void *context, const struct machine_entry *entry, struct slice bundle,
-                                             struct machine_versions *versions, struct error *error)
-{
-    enum error_code code = begin_upgrade(context, entry, bundle, versions, error);
-    return code == ERROR_OK ? code : upgraded(context, entry->index, code);
-}
-
-static enum error_code machine_upgrade_step(void *context, uint64_t work_max, bool *more, struct error *error)
+/* A poisoned upgrade ends the node. */
+static enum error_code machine_upgrade(void *context, const struct machine_entry *entry, struct slice bundle,
+                                       struct machine_versions *versions, struct error *error)
 {
     struct registers *machine = context;
-    const struct sim_upgrade *upgrade = &machine->node->machine.upgrade;
-    const struct app_version *next = &extension_of(machine->node->sim)->versions[upgrade->version];
-    (void)work_max;
-    *more = --machine->slices > 0;
-    if (*more) return ERROR_OK;
-    bool odd = next->kind == VERSION_PICKY && machine->version % 2 == 1;
-    if (next->number != machine->own.number && (next->kind == VERSION_FAILS || odd)) {
-        error_set(error, ERROR_SCRIPT, "migrate from version %d: it fails", (int)machine->own.number);
-        return upgraded(machine, upgrade->entry.index, ERROR_SCRIPT);
-    }
-    if (next->number != machine->own.number) make_over(machine, next->number, upgrade->entry.index);
-    run_code(machine, &upgrade->entry, upgrade->version);
-    return upgraded(machine, upgrade->entry.index, ERROR_OK);
-}
-
-static void machine_upgrade_end(void *context)
-{
-    ((struct registers *)context)->slices = 0;
+    enum error_code code = upgrade(machine, entry, bundle, versions, error);
+    return poison_kills_deploy(machine->node, entry->index) ? ERROR_INTERNAL : code;
 }
 
 /* Changes the form of all registers, and records that, so that a second change would show. */
@@ -348,9 +320,7 @@ static void machine_stage_end(void *context)
 static const struct machine calls = {
     .load = machine_load,
     .apply = machine_apply,
-    .upgrade_begin = machine_upgrade_begin,
-    .upgrade_step = machine_upgrade_step,
-    .upgrade_end = machine_upgrade_end,
+    .upgrade = machine_upgrade,
     .query = machine_query,
     .hash = machine_hash,
     .encode = machine_encode,

@@ -1,6 +1,6 @@
 /*
  * The replicated machine as the host sees it: a table of functions. `script` provides one that runs fsm.lua; the
- * simulator may use its own in C. All calls are made from one thread and are synchronous; slices are borrowed for the
+ * simulator may use its own in C. Calls are synchronous, and only one runs at a time; slices are borrowed for the
  * call; replies are appended to the buffer given.
  *
  * All results must depend only on the calls made so far: the same calls give the same bytes on every node.
@@ -12,6 +12,7 @@
 #include "base/error.h"
 #include "base/types/settings.h"
 
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -49,6 +50,13 @@ struct machine_peaks {
     uint64_t steps, memory_bytes, result_bytes;
 };
 
+/* How long a call may run. All zero: until its end. */
+struct machine_pace {
+    uint64_t steps_max;           /* in the foreground: about so many VM instructions */
+    uint64_t us_max;              /* and about so much time, unless this is 0 */
+    const atomic_bool *interrupt; /* in the background: until another thread sets this */
+};
+
 struct state;
 
 struct machine {
@@ -57,6 +65,17 @@ struct machine {
     /* Sets the settings from now on: called before load or restore_begin, and then between any two entries. The
      * replicated settings are the cluster's, from the log: results may depend on these only. May be null. */
     void (*configure)(void *context, const struct settings *settings);
+
+    /* Sets how long load, apply, upgrade, query and fire may run from now on. May be null: they are always short.
+     *
+     * A call that exceeds either limit returns TIMEOUT, which is never a result. A query may then be repeated at any
+     * time. Any other call must be repeated next, in the background, with the same arguments and the reply as it was
+     * left. Its result is then exactly that of a single call.
+     *
+     * A call in the background may run on another thread. What it changes for the machine's owner, such as the names of
+     * the app's commands, takes effect with the next call of this function. A call that is interrupted returns TIMEOUT,
+     * too. An interrupted apply or fire may be done in part, so that only restore_begin may follow. */
+    void (*pace)(void *context, struct machine_pace pace);
 
     /* Loads the app's code from a bundle (script/bundle.h) and creates the first state with its init(config); config is
      * one msgpack value. OK, or SCRIPT with the reason: nothing is loaded, and load may be called again. */
@@ -71,18 +90,11 @@ struct machine {
      * machine cannot be used any more, and the node must stop. */
     enum error_code (*apply)(void *context, const struct machine_entry *entry, struct slice body, struct buffer *reply);
 
-    /* Upgrades the loaded app to other code, keeping the state. begin loads `bundle` without its init, beside the
-     * running code: OK, with both versions; SCRIPT, with the reason: it does not load or cannot follow, and nothing
-     * was begun. step runs about work_max VM instructions of its migrate, which converts the state. After OK without
-     * *more the new code and state are in force. SCRIPT with the reason: everything is as before, and *more is
-     * false. INTERNAL as above. end abandons an upgrade, and everything is as before; harmless if there is none.
-     *
-     * Meanwhile only hash may be called, which answers as before begin, and restore_begin, which abandons the
-     * upgrade. */
-    enum error_code (*upgrade_begin)(void *context, const struct machine_entry *entry, struct slice bundle,
-                                     struct machine_versions *versions, struct error *error);
-    enum error_code (*upgrade_step)(void *context, uint64_t work_max, bool *more, struct error *error);
-    void (*upgrade_end)(void *context);
+    /* Upgrades the loaded app to other code: loads `bundle` without its init, and lets its migrate convert the state.
+     * OK, with both versions: the new code and state are in force. SCRIPT, with the reason: it does not load, cannot
+     * follow, or its migrate has failed, and everything is as before. INTERNAL as above. */
+    enum error_code (*upgrade)(void *context, const struct machine_entry *entry, struct slice bundle,
+                               struct machine_versions *versions, struct error *error);
 
     /* Answers one query on the present state; never changes it. Replies like apply. */
     enum error_code (*query)(void *context, struct slice body, struct buffer *reply);
@@ -152,16 +164,5 @@ struct machine {
      * again after every entry. */
     const struct state *(*state)(void *context);
 };
-
-/* Runs a whole upgrade in one call. */
-static inline enum error_code machine_upgrade(const struct machine *machine, const struct machine_entry *entry,
-                                              struct slice bundle, struct machine_versions *versions,
-                                              struct error *error)
-{
-    bool more = true;
-    enum error_code code = machine->upgrade_begin(machine->context, entry, bundle, versions, error);
-    while (code == ERROR_OK && more) code = machine->upgrade_step(machine->context, UINT64_MAX, &more, error);
-    return code;
-}
 
 #endif

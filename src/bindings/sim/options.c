@@ -221,6 +221,7 @@ static void read_plain_options(lua_State *L, struct sim_options *options)
         {"copies", AT(copies)},
         {"late", AT(late)},
         {"slow_links", AT(slow_links)},
+        {"long_calls", AT(long_calls)},
         {"divergence", AT(divergence)},
         {"manual", AT(manual)},
         {"restores", AT(restores)},

@@ -61,6 +61,30 @@ struct stop {
     uint64_t transfer_until_us, again_us;
 };
 
+/* What the host shows of the machine without asking it. */
+struct machine_figures {
+    uint64_t hash, bytes;
+    struct machine_pending pending;
+};
+
+/* A call of the machine that may be too long for the event loop (background.c). */
+struct machine_call {
+    bool query;
+    /* Makes the call. On the other thread it may use only the machine, and arguments that do not change meanwhile. */
+    enum error_code (*run)(struct host *host);
+    /* Continues after a call in the background. TIMEOUT means that it was interrupted. */
+    void (*ended)(struct host *host, enum error_code code);
+};
+
+struct background {
+    const struct machine_call *call; /* the one that runs; null: none */
+    atomic_bool interrupt;
+    enum error_code code;           /* its result, written by the other thread */
+    uint64_t began_us;              /* of this call, or the last one */
+    struct machine_figures figures; /* from before the call */
+    bool ends_snapshot;             /* machine.snapshot_end waits for the call */
+};
+
 struct host {
     struct identity identity;
     uint64_t boot_id; /* a random number that identifies this run of the process */
@@ -75,6 +99,7 @@ struct host {
     bool settings_compared;            /* the flags of this node have been compared with the cluster's settings */
     struct host_ports ports;
     struct machine machine;
+    struct background background;
     struct random random;
 
     /* The Raft core. */
@@ -114,7 +139,6 @@ struct host {
     struct apply *apply; /* replica/replica.h */
     struct batch *batch;
     struct clock *clock;
-    struct deploy *deploy;
     struct divergence *divergence;
     struct restore *restore;
     struct skips *skips;
@@ -169,6 +193,22 @@ struct raft_settings core_settings(const struct host *host);
 void core_persisted(struct host *host); /* Reports persist_noted to the core. */
 void core_adjust(struct host *host);    /* Gives changed settings to the core. */
 void stop_begin(struct host *host);
+
+/* ---- background.c ---- */
+/* While the machine is busy, only the functions here may use it. */
+static inline bool machine_busy(const struct host *host)
+{
+    return host->background.call != NULL;
+}
+void background_init(struct host *host);
+/* Repeats a call that has returned TIMEOUT. `figures` are shown until it has ended. */
+void background_start(struct host *host, const struct machine_call *call, struct machine_figures figures);
+void background_done(struct host *host);
+void background_interrupt(struct host *host); /* The call ends soon, with or without a result. */
+/* Interrupts the call, if there is one, and waits for it. Its `ended` gets TIMEOUT, even if it was complete. So unless
+ * it is a query, the state must be replaced or never used again. */
+void background_abandon(struct host *host);
+void machine_end_snapshot(struct host *host); /* Calls machine.snapshot_end, now or after the call. */
 
 /* ---- answer.c ---- */
 /* Splits an ADMIN request into [action, arguments], borrowed from its body. Returns false if it is malformed. */

@@ -19,6 +19,8 @@ enum waiter_state {
     WAITER_SNAPSHOT,  /* waits for the snapshot at `number`; 0: the next one */
     WAITER_PROPOSED,  /* in the log at (number, term), not yet applied */
     WAITER_FORWARDED, /* sent to the leader `peer` with the request id `number` */
+    WAITER_LONG,      /* a query that waits for its turn in the background */
+    WAITER_RUNNING,   /* the query that runs in the background */
     WAITER_READING,   /* in a read round */
     WAITER_POSTPONED, /* a query that waits for memory for its large result */
     WAITER_WATCHING,  /* a live query, in the list of its view */
@@ -66,7 +68,7 @@ struct waiter {
     bool doubted; /* FORWARDED: the request or its reply may be lost, so it does not wait until its deadline */
     bool live;    /* a live query, which waits until live_until_us for another hash than live_hash */
     uint64_t live_hash, live_until_us;
-    uint64_t live_min_ms;     /* the replicated time that its result needs, if the time matters */
+    uint64_t live_min_ms;     /* the replicated time that a live or long query needs, if the time matters */
     struct raft_payload body; /* a reference; dropped once it is in the log, unless it may be sent again */
     size_t size;              /* counted against client_memory_max */
     size_t result_bytes;      /* POSTPONED: the size of its last result */

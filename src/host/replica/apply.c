@@ -173,6 +173,82 @@ struct machine_entry stamps_of(const struct host *host, const struct raft_entry 
     };
 }
 
+/* ---- calls of the machine ---- */
+
+struct machine_figures machine_figures(const struct host *host)
+{
+    const struct machine *machine = &host->machine;
+    if (machine_busy(host)) return host->background.figures;
+    if (!host->apply->app_loaded) return (struct machine_figures){0};
+    return (struct machine_figures){
+        .hash = machine->hash(machine->context),
+        .bytes = machine->bytes != NULL ? machine->bytes(machine->context) : 0,
+        .pending = machine->pending != NULL ? machine->pending(machine->context) : (struct machine_pending){0},
+    };
+}
+
+static void applied(struct host *host, const struct raft_entry *entry, enum error_code code);
+
+static void report_applied(struct host *host)
+{
+    struct apply *apply = host->apply;
+    if (apply->applied <= apply->reported || !host_runs(host)) return;
+    apply->reported = apply->applied;
+    host_step(host, &(struct raft_event){.type = RAFT_EVENT_APPLIED, .applied = apply->applied});
+}
+
+/* An entry whose call was interrupted is not applied: the node stops, restores a snapshot, or skips the entry. After a
+ * timer, the entry itself is still to come. */
+static void call_ended(struct host *host, enum error_code code)
+{
+    struct apply *apply = host->apply;
+    struct raft_entry entry = apply->entry;
+    apply->long_us = host->now_us - host->background.began_us;
+    apply->rest_until_us = host->now_us + apply->long_us / REST_DIVISOR + 1;
+    if (code == ERROR_TIMEOUT) {
+        if (!host->dead) report_applying(host, 0); /* not a crash */
+    } else {
+        bool timer = apply->then == timers_fired;
+        if (entry.type == RAFT_COMMAND || timer) monitor_applied(host, entry.index, apply->long_us);
+        code = apply->then(host, &entry, code);
+        if (!host->dead && !timer) applied(host, &entry, code);
+        report_applied(host);
+    }
+    apply->long_us = 0;
+    apply->bundle = (struct slice){0};
+    raft_entry_drop(&entry);
+}
+
+enum error_code apply_call(struct host *host, const struct raft_entry *entry, enum error_code (*run)(struct host *host),
+                           enum error_code (*then)(struct host *host, const struct raft_entry *entry,
+                                                   enum error_code code))
+{
+    struct apply *apply = host->apply;
+    uint64_t hash = apply->app_loaded ? host->machine.hash(host->machine.context) : 0;
+    apply->entry = *entry;
+    apply->stamps = stamps_of(host, entry);
+    report_applying(host, entry->index);
+    enum error_code code = run(host);
+    if (code != ERROR_TIMEOUT) {
+        code = then(host, entry, code);
+        apply->bundle = (struct slice){0};
+        return code;
+    }
+    struct machine_figures figures = machine_figures(host);
+    figures.hash = hash; /* a batch has committed its first commands */
+    raft_entry_take(&apply->entry);
+    apply->then = then;
+    apply->call = (struct machine_call){.run = run, .ended = call_ended};
+    background_start(host, &apply->call, figures);
+    return ERROR_OK;
+}
+
+enum error_code apply_load(struct host *host)
+{
+    struct apply *apply = host->apply;
+    return host->machine.load(host->machine.context, &apply->stamps, apply->bundle, apply->config, &apply->error);
+}
+
 /* ---- one entry ---- */
 
 static enum error_code apply_nothing(struct host *host, const struct raft_entry *entry)
@@ -205,26 +281,20 @@ static void warn_of_another_app(struct host *host)
 }
 
 /* An app that does not load fails on every node: the nodes stay up and report why. */
-static void load_app(struct host *host, const struct machine_entry *stamps, const struct init_payload *init)
+static enum error_code app_loaded(struct host *host, const struct raft_entry *entry, enum error_code code)
 {
-    settings_adopt(host, &init->settings);
-    host->route_again = true;
-    warn_of_another_app(host);
-    report_applying(host, stamps->index);
-    enum error_code code =
-        host->machine.load(host->machine.context, stamps, init->bundle, init->config, &host->app_error);
-    if (code == ERROR_INTERNAL) {
-        machine_failed(host, stamps->index);
-        return;
-    }
+    if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     report_applying(host, 0);
-    if (code != ERROR_OK) {
-        host->app_error.code = code;
-        system_note_app_error(host->system, host->app_error.text);
-        host_log(host, LOG_LEVEL_ERROR, "the cluster's app does not load: %s", host->app_error.text);
-        return;
+    host->route_again = true;
+    if (code == ERROR_OK) {
+        app_runs(host);
+        return code;
     }
-    app_runs(host);
+    host->app_error = host->apply->error;
+    host->app_error.code = code;
+    system_note_app_error(host->system, host->app_error.text);
+    host_log(host, LOG_LEVEL_ERROR, "the cluster's app does not load: %s", host->app_error.text);
+    return code;
 }
 
 /* Two leaders may each have proposed an INIT: the first one counts. */
@@ -237,8 +307,26 @@ static enum error_code apply_init(struct host *host, const struct raft_entry *en
         return error.code;
     }
     struct machine_entry stamps = stamps_of(host, entry);
-    if (system_apply_init(host->system, &stamps, &init)) load_app(host, &stamps, &init);
-    return host->app_error.code;
+    if (!system_apply_init(host->system, &stamps, &init)) return host->app_error.code;
+    settings_adopt(host, &init.settings);
+    warn_of_another_app(host);
+    host->apply->bundle = init.bundle;
+    host->apply->config = init.config;
+    return apply_call(host, entry, apply_load, app_loaded);
+}
+
+static enum error_code run_command(struct host *host)
+{
+    struct apply *apply = host->apply;
+    return host->machine.apply(host->machine.context, &apply->stamps, apply->entry.payload.bytes, &apply->reply);
+}
+
+static enum error_code command_ran(struct host *host, const struct raft_entry *entry, enum error_code code)
+{
+    if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
+    report_applying(host, 0);
+    sessions_keep(&host->system->sessions, &host->settings, entry, code, buffer_slice(&host->apply->reply));
+    return code;
 }
 
 static enum error_code apply_command(struct host *host, const struct raft_entry *entry)
@@ -248,18 +336,9 @@ static enum error_code apply_command(struct host *host, const struct raft_entry 
     struct buffer *reply = &host->apply->reply;
     enum error_code code;
     if (!sessions_admit(sessions, &host->settings, entry, &code, reply)) return code;
-    struct machine_entry stamps = stamps_of(host, entry);
-    if (skip_due(host, entry->index)) {
-        code = refuse_skipped(host);
-    } else {
-        host->system->entry = stamps;
-        report_applying(host, entry->index);
-        code = host->machine.apply(host->machine.context, &stamps, entry->payload.bytes, reply);
-    }
-    if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
-    report_applying(host, 0);
-    sessions_keep(sessions, &host->settings, entry, code, buffer_slice(reply));
-    return code;
+    if (skip_due(host, entry->index)) return command_ran(host, entry, refuse_skipped(host));
+    host->system->entry = stamps_of(host, entry);
+    return apply_call(host, entry, run_command, command_ran);
 }
 
 /* Without an app there are no replicated settings, and no sessions. */
@@ -285,7 +364,7 @@ static enum error_code (*const type_rows[RAFT_ENTRY_TYPES])(struct host *host, c
 /* Returns whether the current entry needs more steps. */
 static bool unfinished(const struct host *host)
 {
-    return deploying(host) || (host->apply->timers.firing && host->apply->timers.due_ms <= host->system->clock_ms);
+    return machine_busy(host) || (host->apply->timers.firing && host->apply->timers.due_ms <= host->system->clock_ms);
 }
 
 /* While timers are due, each call fires one of them. */
@@ -345,8 +424,7 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
 /* Starts an entry, or continues one that takes many turns. Returns the code of its reply once it is complete. */
 static enum error_code apply_entry(struct host *host, const struct raft_entry *entry)
 {
-    if (deploying(host) && skip_due(host, entry->index)) deploy_abandon(host);
-    enum error_code code = deploying(host) ? deploy_step(host, entry) : apply_new(host, entry);
+    enum error_code code = apply_new(host, entry);
     if (!host->dead && !unfinished(host)) applied(host, entry, code);
     return code;
 }
@@ -375,7 +453,7 @@ bool apply_run(struct host *host, uint64_t until_us)
     bool resumed = apply->timers.firing;
     if (!keys_indexed(&host->system->sessions.keys)) return false; /* apply_tend goes on with the index */
     if (timed && apply->applied < apply->committed) host_now(host);
-    while (apply->applied < apply->committed && !over && !host->dead && !restoring(host) &&
+    while (apply->applied < apply->committed && !over && !host->dead && !restoring(host) && !machine_busy(host) &&
            host->stop.stage < STOP_DRAINING && apply->applied < host->divergence->apply_limit) {
         const struct raft_entry *entry = next_entry(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
@@ -385,13 +463,10 @@ bool apply_run(struct host *host, uint64_t until_us)
         over = timed ? host_now(host) >= until_us : half_applied(host); /* at least one slice per turn */
         if (resumed && !half_applied(host)) over = true; /* queries and snapshots have waited for this entry */
         if (!keys_indexed(&host->system->sessions.keys)) over = true; /* the entry has restored a backup */
-        if (timed) monitor_applied(host, index, host->now_us - began_us);
+        if (timed && !machine_busy(host)) monitor_applied(host, index, host->now_us - began_us);
     }
-    if (apply->applied > apply->reported && host_runs(host)) {
-        apply->reported = apply->applied;
-        host_step(host, &(struct raft_event){.type = RAFT_EVENT_APPLIED, .applied = apply->applied});
-    }
-    return over && apply->applied < apply->committed;
+    report_applied(host);
+    return over && apply->applied < apply->committed && !machine_busy(host);
 }
 
 raft_index host_committed(const struct host *host)
@@ -408,7 +483,7 @@ uint64_t host_fence_term(const struct host *host)
 
 struct host_applied host_applied(const struct host *host)
 {
-    uint64_t state_hash = host->apply->app_loaded ? host->machine.hash(host->machine.context) : 0;
+    uint64_t state_hash = machine_figures(host).hash;
     return (struct host_applied){
         .index = host->apply->applied,
         .chain = host->system->chain,

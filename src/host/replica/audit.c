@@ -20,7 +20,7 @@ void audit_abandon(struct host *host)
 {
     struct divergence *divergence = host->divergence;
     if (!divergence->auditing) return;
-    host->machine.snapshot_end(host->machine.context);
+    machine_end_snapshot(host);
     divergence->auditing = false;
     divergence->audit_us =
         host->now_us + divergence->audit_slices * PAUSE_US + PAUSE_HEARTBEATS * host->settings.heartbeat_ms * 1000;
@@ -29,7 +29,7 @@ void audit_abandon(struct host *host)
 bool audit_turn(struct host *host)
 {
     struct divergence *divergence = host->divergence;
-    if (half_applied(host)) return false;
+    if (half_applied(host) || machine_busy(host)) return false;
     if (!divergence->auditing) {
         bool free = host->apply->app_loaded && snapshots_idle(host) && host->stop.stage == STOP_NONE;
         if (!free || !comparing(host) || host->now_us < divergence->audit_us) return false;

@@ -8,8 +8,7 @@
  * Whether it is valid depends only on what has been applied, so all nodes accept it or all refuse it. The bundle that
  * runs already changes nothing and gets the reply of its first DEPLOY, so a request may be repeated.
  *
- * The new code takes over the state of the app, and may migrate it (machine.upgrade_begin). That may take long, so it
- * is done in slices: the entry stays the next one to apply, no query runs meanwhile, and Raft goes on. If the app of
+ * The new code takes over the state of the app, and may migrate it (machine.upgrade), in the background. If the app of
  * INIT did not load, the new one starts as INIT's would have.
  *
  * Sessions and keys stay. The system tree gets the new bundle and the stamps of this entry, by which a snapshot loads
@@ -17,13 +16,11 @@
  */
 #include "host/replica/replica.h"
 
-#include <assert.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
-#define STEP_WORK  4000 /* VM instructions: a few milliseconds if every second one writes */
-#define MANY_STEPS 500  /* after so many steps a snapshot is taken, so that a restart need not repeat them */
+#define LONG_US 1000000 /* after such a DEPLOY a snapshot is taken, so that a restart need not repeat it */
 
 #define LAST_COMMANDS_BYTES (4u << 20)
 
@@ -138,50 +135,45 @@ void host_last_commands(const struct host *host, const struct raft_entry *previo
 
 /* ---- applying ---- */
 
-static enum error_code end(struct host *host, const struct raft_entry *entry, enum error_code code,
-                           const struct error *error)
+static enum error_code end(struct host *host, const struct raft_entry *entry, enum error_code code)
 {
-    struct payload deploy;
+    const struct apply *apply = host->apply;
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     report_applying(host, 0);
-    bool read = read_payload(entry->payload.bytes, &deploy);
-    assert(read); /* the payload was read when the DEPLOY began */
+    if (apply->long_us >= LONG_US) host->snapshots->long_deploy = entry->index; /* also if the app is refused */
     if (code != ERROR_OK) {
         host_log(host, LOG_LEVEL_INFO,
                  "the app %016" PRIx64 " is refused at index %" PRIu64 ", nothing has changed: %s",
-                 bundle_name(deploy.bundle), entry->index, error->text);
-        return apply_refuse(host, code, "the app is refused, nothing has changed: %.400s", error->text);
+                 bundle_name(apply->bundle), entry->index, apply->error.text);
+        return apply_refuse(host, code, "the app is refused, nothing has changed: %.400s", apply->error.text);
     }
     struct machine_entry stamps = stamps_of(host, entry);
-    system_deploy(host->system, &stamps, deploy.bundle);
+    system_deploy(host->system, &stamps, apply->bundle);
     host_log(host, LOG_LEVEL_INFO,
              "the app is %016" PRIx64 " from index %" PRIu64 " on (its version %" PRId64 ", before %" PRId64 ")",
-             host->system->app_hash, entry->index, host->deploy->versions.to, host->deploy->versions.from);
+             host->system->app_hash, entry->index, apply->versions.to, apply->versions.from);
     app_runs(host);
-    write_reply(host, &host->deploy->versions);
+    write_reply(host, &apply->versions);
     return ERROR_OK;
+}
+
+static enum error_code run_upgrade(struct host *host)
+{
+    struct apply *apply = host->apply;
+    return host->machine.upgrade(host->machine.context, &apply->stamps, apply->bundle, &apply->versions, &apply->error);
 }
 
 static enum error_code begin(struct host *host, const struct raft_entry *entry, const struct payload *deploy)
 {
-    struct machine *machine = &host->machine;
-    struct machine_entry stamps = stamps_of(host, entry);
-    struct error error;
-    enum error_code code;
-    report_applying(host, entry->index);
-    *host->deploy = (struct deploy){0};
-    if (!host->apply->app_loaded) {
-        code = machine->load(machine->context, &stamps, deploy->bundle, system_config(host->system), &error);
-        return end(host, entry, code, &error);
-    }
-    code = machine->upgrade_begin(machine->context, &stamps, deploy->bundle, &host->deploy->versions, &error);
-    if (code != ERROR_OK) return end(host, entry, code, &error);
-    host->deploy->index = entry->index;
+    struct apply *apply = host->apply;
+    apply->bundle = deploy->bundle;
+    apply->config = system_config(host->system);
+    apply->versions = (struct machine_versions){0};
+    if (!apply->app_loaded) return apply_call(host, entry, apply_load, end);
     host_log(host, LOG_LEVEL_INFO,
-             "switches to the app %016" PRIx64 " at index %" PRIu64 " (its version %" PRId64 ", before %" PRId64
-             "): commands and queries wait until that is done",
-             bundle_name(deploy->bundle), entry->index, host->deploy->versions.to, host->deploy->versions.from);
-    return code;
+             "switches to the app %016" PRIx64 " at index %" PRIu64 ": commands and queries wait until that is done",
+             bundle_name(deploy->bundle), entry->index);
+    return apply_call(host, entry, run_upgrade, end);
 }
 
 enum error_code apply_deploy(struct host *host, const struct raft_entry *entry)
@@ -207,25 +199,4 @@ enum error_code apply_deploy(struct host *host, const struct raft_entry *entry)
                             "a backup is being restored: wait until it is done, or give it up with "
                             "`moonclave restore --abort`");
     return begin(host, entry, &deploy);
-}
-
-enum error_code deploy_step(struct host *host, const struct raft_entry *entry)
-{
-    struct error error;
-    bool more;
-    assert(entry->index == host->deploy->index);
-    enum error_code code = host->machine.upgrade_step(host->machine.context, STEP_WORK, &more, &error);
-    host->deploy->steps++;
-    if (more) return code;
-    if (host->deploy->steps >= MANY_STEPS) host->snapshots->long_deploy = entry->index; /* also if the app is refused */
-    host->deploy->index = 0;
-    return end(host, entry, code, &error);
-}
-
-void deploy_abandon(struct host *host)
-{
-    if (!deploying(host)) return;
-    host->deploy->index = 0;
-    host->machine.upgrade_end(host->machine.context);
-    report_applying(host, 0);
 }

@@ -114,6 +114,8 @@ bool repair_turn(struct host *host)
         snapshot_abandon(host);
         return true;
     }
+    if (machine_busy(host)) divergence->moved_us = host->now_us;
+    if (machine_busy(host) && divergence->stage != REPAIR_FETCHING) return false;
     if (divergence->stage == REPAIR_REACHING && host->apply->applied == divergence->apply_limit) {
         snapshot_open(host);
         advance(host, REPAIR_SAVING);

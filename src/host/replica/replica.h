@@ -18,13 +18,15 @@ struct timers {
     uint64_t due_ms;                  /* of the first timer or expiry; MACHINE_NEVER: none */
     bool firing;                      /* timers have fired before the next entry, which is not applied yet */
     uint64_t hash;                    /* of the state before they fired */
+    struct machine_timer fired;       /* the last one */
+    bool skips;                       /* it ends without running */
     uint64_t reports, reports_second; /* how many failures were reported in which second */
 };
 
 void timers_fire(struct host *host, const struct raft_entry *entry); /* Fires the first timer due at this entry. */
-void timers_end(struct host *host);    /* Called when that entry is applied, or a snapshot replaces the state. */
-void timers_update(struct host *host); /* Sets due_ms after the state or the time has changed. */
-struct machine_pending timers_pending(const struct host *host);
+enum error_code timers_fired(struct host *host, const struct raft_entry *entry, enum error_code code); /* its `then` */
+void timers_end(struct host *host);      /* Called when that entry is applied, or a snapshot replaces the state. */
+void timers_update(struct host *host);   /* Sets due_ms after the state or the time has changed. */
 uint64_t timers_turn(struct host *host); /* Returns when the timers need their next turn. */
 /* Returns the index of a pending entry whose time is at least min_ms, which must not be in the future. Proposes a clock
  * entry if there is none. Returns 0 if this node cannot propose now. */
@@ -48,8 +50,20 @@ struct apply {
     bool sweeps;            /* state that a restore has replaced is being freed */
     struct buffer reply;    /* to the current entry or query */
     struct timers timers;
+
+    /* The arguments of a call for the current entry, which may be repeated in the background. */
+    struct raft_entry entry; /* has a reference to its payload while the call is in the background */
+    struct machine_entry stamps;
+    struct slice bundle, config; /* for load and upgrade */
+    struct machine_versions versions;
+    struct error error;
+    enum error_code (*then)(struct host *host, const struct raft_entry *entry, enum error_code code);
+    struct machine_call call;
+    uint64_t long_us;       /* how long the current entry has run in the background */
+    uint64_t rest_until_us; /* after a long call, other work may delay the next entry until then; 0: it does not */
 };
-#define APPLY_TOKEN (UINT64_C(1) << 63) /* set in the tokens of the host's reads, and not in those of the core */
+#define REST_DIVISOR 4                   /* after a long call, other work gets this part of its duration */
+#define APPLY_TOKEN  (UINT64_C(1) << 63) /* set in the tokens of the host's reads, and not in those of the core */
 
 bool apply_run(struct host *host, uint64_t until_us); /* Applies a slice. Returns true if entries are left. */
 /* Fills or shrinks a slice of the index of idempotency keys. Returns true if it did. Entries wait while it is filled.
@@ -58,6 +72,13 @@ bool apply_tend(struct host *host);
 enum error_code apply_whole(struct host *host, const struct raft_entry *entry); /* Replays an entry without a core. */
 void apply_log_read(struct host *host, const struct raft_entry *entries, size_t count);
 void apply_release(struct apply *apply, raft_index up_to); /* Drops the entries read ahead, up to an index. */
+/* Calls the machine for an entry, and passes the code to `then`, which returns that of the entry's reply. If the call
+ * goes to the background, this returns at once, and the entry continues when the call has ended. */
+enum error_code apply_call(struct host *host, const struct raft_entry *entry, enum error_code (*run)(struct host *host),
+                           enum error_code (*then)(struct host *host, const struct raft_entry *entry,
+                                                   enum error_code code));
+enum error_code apply_load(struct host *host); /* A `run` for apply_call: loads apply->bundle with apply->config. */
+struct machine_figures machine_figures(const struct host *host); /* All zero without an app. */
 void apply_deinit(struct host *host);
 void report_applying(const struct host *host, raft_index index); /* Calls ports.applying. */
 void app_runs(struct host *host); /* Called after the app of the system tree has loaded. */
@@ -117,26 +138,24 @@ void settings_adopt(struct host *host, const struct settings *cluster); /* Takes
 void settings_compare(struct host *host); /* Warns about flags of this node that have no effect. */
 
 /* ---- deploy.c ---- */
-struct deploy {
-    raft_index index; /* of the DEPLOY that is being applied over many turns; 0: none */
-    uint64_t steps;   /* completed so far */
-    struct machine_versions versions;
-};
-
 void deploy_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 enum error_code apply_deploy(struct host *host, const struct raft_entry *entry);
-enum error_code deploy_step(struct host *host, const struct raft_entry *entry);
-void deploy_abandon(struct host *host); /* Returns to the state before the unfinished DEPLOY, if there is one. */
+
+/* Returns whether the next entry is being applied in the background. */
+static inline bool applying_long(const struct host *host)
+{
+    return machine_busy(host) && !host->background.call->query;
+}
 
 static inline bool deploying(const struct host *host)
 {
-    return host->deploy->index != 0;
+    return applying_long(host) && host->apply->entry.type == RAFT_DEPLOY && host->apply->bundle.size > 0;
 }
 
 /* While the next entry is half applied, no query or snapshot may see the state. */
 static inline bool half_applied(const struct host *host)
 {
-    return deploying(host) || host->apply->timers.firing;
+    return applying_long(host) || host->apply->timers.firing;
 }
 
 /* ---- skip.c ---- */

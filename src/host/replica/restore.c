@@ -36,7 +36,7 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     struct apply *apply = host->apply;
     assert(meta->index > 0 && (meta->index >= apply->committed || meta->index == host->divergence->repaired_index));
     state_restore_free(restore->intake.tree);
-    deploy_abandon(host);
+    background_abandon(host);
     timers_end(host);
     apply->timers.due_ms = MACHINE_NEVER;
     restore_drop(host); /* a staged restore is wholly in the log after the snapshot */

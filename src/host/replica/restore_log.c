@@ -119,6 +119,7 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
 /* Frees replaced state in slices, because freeing millions of items takes longer than a leader may be silent. */
 bool restore_sweep(struct host *host)
 {
+    if (machine_busy(host)) return false;
     if (host->apply->sweeps) host->apply->sweeps = host->machine.stage_sweep(host->machine.context);
     return host->apply->sweeps;
 }

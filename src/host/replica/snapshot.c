@@ -96,7 +96,7 @@ static bool check_idle(struct host *host)
     return idle;
 }
 
-/* A stopping node does not wait for a DEPLOY, which holds up snapshots. */
+/* A stopping node does not wait for a long entry, which holds up snapshots. */
 static bool may_write(const struct host *host)
 {
     if (host->stop.stage == STOP_NONE) return host_runs(host);
@@ -183,7 +183,7 @@ static void end_parts(struct host *host)
     struct snapshots *snapshots = host->snapshots;
     if (snapshots->sessions != NULL) state_snapshot_end(snapshots->sessions);
     snapshots->sessions = NULL;
-    if (snapshots->machine_open) host->machine.snapshot_end(host->machine.context);
+    if (snapshots->machine_open) machine_end_snapshot(host);
     snapshots->machine_open = false;
 }
 
@@ -222,7 +222,7 @@ bool snapshot_turn(struct host *host)
         snapshot_abandon(host);
         return false;
     }
-    if (deploying(host)) return false; /* continues after the DEPLOY */
+    if (machine_busy(host)) return false;
     if (snapshots->stage == SNAPSHOT_NONE && may_take(host) && !half_applied(host)) {
         if (host->apply->applied <= snapshots->index)
             answer_all(host);

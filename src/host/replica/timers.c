@@ -43,27 +43,34 @@ static void report_failure(struct host *host, raft_index index, const struct mac
     event_send(host, EVENT_TIMER_FAILED);
 }
 
+static enum error_code run_timer(struct host *host)
+{
+    struct apply *apply = host->apply;
+    return host->machine.fire(host->machine.context, &apply->stamps, apply->timers.skips, &apply->timers.fired,
+                              &apply->reply);
+}
+
+enum error_code timers_fired(struct host *host, const struct raft_entry *entry, enum error_code code)
+{
+    const struct machine_timer *timer = &host->apply->timers.fired;
+    if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
+    host->counters.timers_run += timer->id != 0;
+    host->counters.keys_expired += timer->id == 0;
+    if (code != ERROR_OK) report_failure(host, entry->index, timer);
+    if (timer->id != 0 && host->ports.fired != NULL)
+        host->ports.fired(host->ports.context, timer, &(struct reply){code, buffer_slice(&host->apply->reply)});
+    timers_update(host);
+    return code;
+}
+
 void timers_fire(struct host *host, const struct raft_entry *entry)
 {
     struct apply *apply = host->apply;
-    const struct machine_entry stamps = stamps_of(host, entry);
-    struct machine_timer timer;
     apply->timers.hash = host_applied(host).state_hash;
     apply->timers.firing = true;
+    apply->timers.skips = skip_due(host, entry->index);
     buffer_clear(&apply->reply);
-    report_applying(host, entry->index);
-    enum error_code code =
-        host->machine.fire(host->machine.context, &stamps, skip_due(host, entry->index), &timer, &apply->reply);
-    if (code == ERROR_INTERNAL) {
-        machine_failed(host, entry->index);
-        return;
-    }
-    host->counters.timers_run += timer.id != 0;
-    host->counters.keys_expired += timer.id == 0;
-    if (code != ERROR_OK) report_failure(host, entry->index, &timer);
-    if (timer.id != 0 && host->ports.fired != NULL)
-        host->ports.fired(host->ports.context, &timer, &(struct reply){code, buffer_slice(&apply->reply)});
-    timers_update(host);
+    apply_call(host, entry, run_timer, timers_fired);
 }
 
 /* The entry counts as being applied until here. Otherwise each timer that succeeds would reset the crash marker. */
@@ -77,12 +84,6 @@ void timers_update(struct host *host)
 {
     if (host->machine.advance == NULL || !host->apply->app_loaded) return;
     host->apply->timers.due_ms = host->machine.advance(host->machine.context, host->system->clock_ms);
-}
-
-struct machine_pending timers_pending(const struct host *host)
-{
-    bool known = host->apply->app_loaded && host->machine.pending != NULL;
-    return known ? host->machine.pending(host->machine.context) : (struct machine_pending){0};
 }
 
 /* ---- on the leader ---- */

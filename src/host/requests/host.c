@@ -14,7 +14,7 @@
 /* The parts that struct host points to. They share one allocation with it. */
 /* clang-format off */
 #define PARTS \
-    X(apply) X(batch) X(bootstrap) X(clock) X(deploy) X(divergence) X(policy) X(requests) X(restore) X(roster) \
+    X(apply) X(batch) X(bootstrap) X(clock) X(divergence) X(policy) X(requests) X(restore) X(roster) \
     X(skips) X(snapshots) X(staged) X(system)
 /* clang-format on */
 struct host_parts {
@@ -62,7 +62,7 @@ static void arm_timer(struct host *host)
     if (host_runs(host)) at_us = sooner(at_us, host->divergence->wake_us);
     at_us = sooner(at_us, host->snapshots->check_us);
     at_us = sooner(at_us, host->requests->due_us);
-    at_us = sooner(at_us, live_wakes_us(host));
+    at_us = sooner(at_us, sooner(live_wakes_us(host), long_wakes_us(host)));
     if (host->stop.stage == STOP_DONE) at_us = 0;
     if (host->dead || at_us == host->requests->timer_us) return;
     host->requests->timer_us = at_us;
@@ -153,6 +153,14 @@ void host_snapshot_done(struct host *host, const struct host_snapshot_report *re
 {
     if (!enter(host)) return;
     snapshot_reported(host, report);
+    leave(host);
+}
+
+void host_background_done(struct host *host)
+{
+    if (!enter(host)) return;
+    background_done(host);
+    live_catch_up(host);
     leave(host);
 }
 
@@ -372,6 +380,7 @@ struct host *host_new(const struct host_options *options, const struct settings 
     skips_init(host, &options->crash_marker);
     divergence_init(host, options);
     bootstrap_init(host, options);
+    background_init(host);
     return host;
 }
 
@@ -379,6 +388,8 @@ void host_free(struct host *host)
 {
     if (host == NULL) return;
 
+    host->dead = true;
+    background_abandon(host);
     live_close(host);
     reads_deinit(host);
     waiters_deinit(&host->waiters);
@@ -423,6 +434,7 @@ static bool apply_turn(struct host *host, uint64_t until_us)
 {
     struct requests *requests = host->requests;
     if (host->apply->reported >= host->apply->committed) return false;
+    if (machine_busy(host) || host->apply->rest_until_us != 0) return false;
     bool many = host->apply->committed >= host->apply->applied + APPLY_BATCH_MIN;
     requests->deferred = until_us > 0 && (many || requests->applied_long) && !requests->deferred;
     if (requests->deferred) return true;
@@ -464,6 +476,7 @@ bool host_turn(struct host *host)
     more |= snapshot_turn(host);
     more |= restore_sweep(host);
     more |= apply_tend(host);
+    more |= long_turn(host, more);
 
     members_turn(host);
     admin_transfers(host);

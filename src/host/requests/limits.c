@@ -3,7 +3,7 @@
 
 void limits_turn(struct host *host)
 {
-    if (host->machine.take_peaks == NULL || half_applied(host)) return;
+    if (host->machine.take_peaks == NULL || half_applied(host) || machine_busy(host)) return;
     struct machine_peaks peaks = host->machine.take_peaks(host->machine.context);
     if (peaks.result_bytes == 0) return; /* No call has succeeded in this turn. */
     limit_peak_add(&host->requests->peaks.steps, peaks.steps, host->now_us);

@@ -38,6 +38,7 @@ enum view_stage {
     VIEW_IDLE,          /* not dirty, and requests wait */
     VIEW_TIMED,         /* not dirty, requests wait, and the result depends on the time */
     VIEW_UNUSED,        /* no request waits */
+    VIEW_LONG,          /* dirty, and runs in the background, or waits for that (long.c) */
     VIEW_STAGES
 };
 
@@ -46,6 +47,7 @@ struct view {
     struct waiter_list waiters;
     struct view *next, **back; /* in the queue of its stage */
     struct view *beside;       /* the next view in its hash slot */
+    struct view *next_touched; /* in live->touched */
     enum view_stage stage;
     uint64_t since_us; /* when it entered that stage */
     struct debt debt;
@@ -67,11 +69,14 @@ struct live {
     struct {
         struct view *first, **end;
     } queues[VIEW_STAGES];
+    struct view *running; /* in the background; null: none */
+    struct view *touched; /* by a command in the background, which owns this list and `readers` until it has ended */
     size_t count, bytes;
     raft_index applied; /* the applied index and epoch that the views know */
     uint64_t epoch;
     uint64_t ticked_us; /* when this node last asked for a clock entry */
     bool urgent;        /* a first result waits for a clock entry */
+    bool closing;       /* the views have no requests, and are freed when the machine is no longer busy */
     struct view *slots[SLOTS];
 };
 
@@ -99,6 +104,7 @@ static void move(struct host *host, struct view *view, enum view_stage stage)
 static void settle(struct host *host, struct view *view)
 {
     if (view->stage == VIEW_RESTING && host->now_us < view->since_us + PACE_US) return;
+    if (view->stage == VIEW_LONG && (view->waiters.count > 0 || view == host->requests->live->running)) return;
     enum view_stage stage = view->timed ? VIEW_TIMED : VIEW_IDLE;
     if (view->dirty) stage = view->expensive ? VIEW_DUE_EXPENSIVE : VIEW_DUE;
     if (view->waiters.count == 0) stage = VIEW_UNUSED;
@@ -118,9 +124,15 @@ static struct view *first_due(const struct live *live)
     return cheap != NULL ? cheap : live->queues[VIEW_DUE_EXPENSIVE].first;
 }
 
-static void touched(void *host, struct state_reader *reader)
+static void touched(void *context, struct state_reader *reader)
 {
+    struct host *host = context;
     struct view *view = (struct view *)reader;
+    if (machine_busy(host)) { /* this is the other thread */
+        view->next_touched = host->requests->live->touched;
+        host->requests->live->touched = view;
+        return;
+    }
     view->dirty = true;
     settle(host, view);
 }
@@ -175,17 +187,27 @@ static void set_deadline(struct host *host, struct waiter *waiter, uint64_t dead
     waiter_wake_at(&host->waiters, waiter, deadline_us);
 }
 
-/* Frees all views. Their requests are routed again, and refused if this node cannot serve them within the usual
- * time. */
+/* Routes all requests again. They are refused if this node cannot serve them within the usual time. */
+static void dismiss_requests(struct host *host)
+{
+    for (int stage = 0; stage < VIEW_STAGES; stage++) {
+        for (struct view *view = host->requests->live->queues[stage].first; view != NULL; view = view->next) {
+            for (struct waiter *waiter; (waiter = view->waiters.first) != NULL; arrive_again(host, waiter))
+                waiter->deadline_us = host->now_us + host->settings.request_timeout_ms * 1000;
+        }
+    }
+}
+
+/* Dismisses all requests, and frees all views. While the machine is busy, they are freed later. */
 void live_close(struct host *host)
 {
     struct live *live = host->requests->live;
     if (live == NULL) return;
+    dismiss_requests(host);
+    live->closing = machine_busy(host);
+    if (live->closing) return;
     for (int stage = 0; stage < VIEW_STAGES; stage++) {
-        for (struct view *view; (view = live->queues[stage].first) != NULL; view_free(host, view)) {
-            for (struct waiter *waiter; (waiter = view->waiters.first) != NULL; arrive_again(host, waiter))
-                waiter->deadline_us = host->now_us + host->settings.request_timeout_ms * 1000;
-        }
+        while (live->queues[stage].first != NULL) view_free(host, live->queues[stage].first);
     }
     observe(host, NULL);
     state_readers_deinit(&live->readers);
@@ -209,15 +231,19 @@ static bool follows(const struct host *host)
 }
 
 /* Handles the changes that the observer of the state does not report. May close all views. */
-static void catch_up(struct host *host)
+void live_catch_up(struct host *host)
 {
     struct live *live = host->requests->live;
-    if (live->epoch != host->apply->epoch || !follows(host)) {
+    if (live == NULL || (live->closing && machine_busy(host))) return;
+    if (live->closing || live->epoch != host->apply->epoch || !follows(host)) {
         live_close(host);
-    } else if (live->applied != host->apply->applied) {
-        live->applied = host->apply->applied;
-        state_readers_advance(&live->readers);
+        return;
     }
+    if (machine_busy(host)) return;
+    for (; live->touched != NULL; live->touched = live->touched->next_touched) touched(host, &live->touched->reader);
+    if (live->applied == host->apply->applied) return;
+    live->applied = host->apply->applied;
+    state_readers_advance(&live->readers);
 }
 
 /* ---- the time ---- */
@@ -333,7 +359,7 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
         arrive_again(host, waiter);
         return;
     }
-    if (host->requests->live != NULL) catch_up(host);
+    live_catch_up(host);
     if (host->requests->live == NULL) live_open(host);
     struct view **at = find(host, waiter->body.bytes);
     if (*at == NULL) *at = view_new(host, waiter->body.bytes);
@@ -393,15 +419,23 @@ static void charge(struct host *host, struct view *view, uint64_t began_us)
     pay_debts(host);
 }
 
-static void run(struct host *host, struct view *view)
+static enum error_code query(struct host *host, struct view *view)
 {
-    struct live *live = host->requests->live;
-    struct buffer *reply = &host->apply->reply;
-    buffer_clear(reply);
+    buffer_clear(&host->apply->reply);
     state_reading = &view->reader;
     if (host->machine.state == NULL) state_read_anything();
-    view->code = host->machine.query(host->machine.context, view->query, reply);
+    enum error_code code = host->machine.query(host->machine.context, view->query, &host->apply->reply);
     state_reading = NULL;
+    if (code == ERROR_TIMEOUT) state_reader_forget(&view->reader);
+    return code;
+}
+
+/* Takes the result of a run. */
+static void ran(struct host *host, struct view *view, enum error_code code)
+{
+    struct live *live = host->requests->live;
+    const struct buffer *reply = &host->apply->reply;
+    view->code = code;
     host->counters.live_runs++;
     if (view->code == ERROR_INTERNAL) {
         machine_failed(host, host->apply->applied);
@@ -427,6 +461,50 @@ static void run(struct host *host, struct view *view)
     }
 }
 
+static void run(struct host *host, struct view *view)
+{
+    enum error_code code = query(host, view);
+    if (code == ERROR_TIMEOUT)
+        move(host, view, VIEW_LONG);
+    else
+        ran(host, view, code);
+}
+
+static enum error_code run_long(struct host *host)
+{
+    return query(host, host->requests->live->running);
+}
+
+static void long_ended(struct host *host, enum error_code code)
+{
+    struct view *view = host->requests->live->running;
+    host->requests->live->running = NULL;
+    move(host, view, VIEW_DUE);
+    if (code == ERROR_INTERNAL || (code != ERROR_TIMEOUT && follows(host))) ran(host, view, code);
+    charge(host, view, host->background.began_us);
+    long_query_ended(host);
+}
+
+bool live_long_waits(const struct host *host)
+{
+    return host->requests->live != NULL && host->requests->live->queues[VIEW_LONG].first != NULL;
+}
+
+bool live_start_long(struct host *host)
+{
+    static const struct machine_call call = {.query = true, .run = run_long, .ended = long_ended};
+    if (!live_long_waits(host)) return false;
+    host->requests->live->running = host->requests->live->queues[VIEW_LONG].first;
+    background_start(host, &call, machine_figures(host));
+    return true;
+}
+
+bool live_long_wanted(const struct host *host)
+{
+    const struct live *live = host->requests->live;
+    return live != NULL && live->running != NULL && live->running->waiters.count > 0;
+}
+
 /* Returns when the first view of the stage will have been in it for lasts_us, or 0 if there is none. */
 static uint64_t ends_us(const struct live *live, enum view_stage stage, uint64_t lasts_us)
 {
@@ -435,10 +513,10 @@ static uint64_t ends_us(const struct live *live, enum view_stage stage, uint64_t
 
 bool live_turn(struct host *host, uint64_t until_us)
 {
-    if (host->requests->live != NULL) catch_up(host);
+    live_catch_up(host);
     struct live *live = host->requests->live;
     struct view *view;
-    if (live == NULL) return false;
+    if (live == NULL || machine_busy(host)) return false;
     host_now(host);
     pay_debts(host);
     while ((view = live->queues[VIEW_RESTING].first) != NULL && host->now_us >= view->since_us + PACE_US)
@@ -460,7 +538,7 @@ bool live_turn(struct host *host, uint64_t until_us)
 uint64_t live_wakes_us(const struct host *host)
 {
     const struct live *live = host->requests->live;
-    if (live == NULL) return 0;
+    if (live == NULL || machine_busy(host)) return 0;
     if (!host->ready) return host->now_us;
     uint64_t at_us = sooner(ends_us(live, VIEW_RESTING, PACE_US), ends_us(live, VIEW_UNUSED, UNUSED_US));
     if (live->queues[VIEW_OWING].first != NULL) at_us = sooner(at_us, debts_next_us(&live->debts));

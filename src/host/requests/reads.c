@@ -125,7 +125,8 @@ static void await_time(struct host *host, struct waiter *waiter, uint64_t min_ms
     raft_index index = min_ms <= clock_sure_ms(host) ? propose_time(host, min_ms) : 0;
     struct round *round = host->requests->reads.last;
     if (index != 0) {
-        if (round->index != index || round->time_ms != min_ms + SLACK_MS) round = round_new(&host->requests->reads);
+        if (round == NULL || round->index != index || round->time_ms != min_ms + SLACK_MS)
+            round = round_new(&host->requests->reads);
         round->answered = true;
         round->index = index;
         round->time_ms = min_ms + SLACK_MS;
@@ -138,38 +139,42 @@ static void await_time(struct host *host, struct waiter *waiter, uint64_t min_ms
     }
 }
 
-static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)
+bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
-    if (snapshot_is_asked(waiter)) { /* a backup: this node has applied everything that it must contain */
+    if (snapshot_is_asked(waiter)) /* a backup: this node has applied everything that it must contain */
         snapshot_ask(host, waiter);
-        return;
-    }
-    if (!state_trusted(host)) { /* another node may answer it */
+    else if (!state_trusted(host)) /* another node may answer it */
         arrive_again(host, waiter);
-        return;
-    }
-    if (!host->apply->app_loaded) {
+    else if (!host->apply->app_loaded)
         answer_error(host, waiter, ERROR_SCRIPT, NULL);
-        return;
-    }
-    if (waiter->live) {
+    else if (waiter->live)
         live_join(host, waiter, min_ms);
-        return;
-    }
-    bool old = host->system->clock_ms < min_ms && host->machine.saw_time != NULL;
-    if (host->apply->timers.due_ms <= min_ms) {
+    else if (host->apply->timers.due_ms <= min_ms)
         await_time(host, waiter, min_ms);
-        return;
-    }
-    struct buffer *reply = &host->apply->reply;
-    buffer_clear(reply);
-    enum error_code code = host->machine.query(host->machine.context, waiter->body.bytes, reply);
+    else
+        return true;
+    return false;
+}
+
+void reads_answer(struct host *host, struct waiter *waiter, enum error_code code, uint64_t min_ms)
+{
+    bool old = host->system->clock_ms < min_ms && host->machine.saw_time != NULL;
     if (code == ERROR_INTERNAL)
         machine_failed(host, host->apply->applied);
+    else if (code == ERROR_TIMEOUT)
+        long_queue(host, waiter, min_ms);
     else if (old && host->machine.saw_time(host->machine.context))
         await_time(host, waiter, min_ms);
-    else if (!large_postpone(host, waiter, reply->size))
-        answer(host, waiter, code, buffer_slice(reply));
+    else if (!large_postpone(host, waiter, host->apply->reply.size))
+        answer(host, waiter, code, buffer_slice(&host->apply->reply));
+}
+
+static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)
+{
+    struct buffer *reply = &host->apply->reply;
+    if (!reads_admit(host, waiter, min_ms)) return;
+    buffer_clear(reply);
+    reads_answer(host, waiter, host->machine.query(host->machine.context, waiter->body.bytes, reply), min_ms);
 }
 
 /* Runs at least one query, then more until the time is over. Returns true if some are left. */

@@ -18,6 +18,14 @@ struct peaks {
     struct limit_peak steps;
 };
 
+/* Queries that are too long for the foreground (long.c). */
+struct long_queries {
+    struct raft_payload body; /* of the plain query that runs; a reference */
+    raft_index floor;         /* the next one waits until this entry is applied */
+    uint64_t rest_until_us;   /* and until this time; 0: it need not */
+    bool live_next;           /* a live query goes before a plain one */
+};
+
 struct requests {
     struct peaks peaks;
     size_t apply_slice_us;
@@ -27,15 +35,16 @@ struct requests {
     uint64_t timer_us;    /* as last passed to ports.timer */
     uint64_t due_us;      /* when a timer of the app needs a turn */
     struct reads reads;
+    struct long_queries long_queries;
     struct live *live; /* null: there are no live queries */
     bool ready_armed;  /* the node is ready once it has applied ready_floor */
     raft_index ready_floor;
 };
 
-/* Returns false while the machine has failed or its state is incomplete. */
+/* Returns false while the machine has failed or is busy, or its state is incomplete. */
 static inline bool reads_may_run(const struct host *host)
 {
-    return !host->dead && !restoring(host) && !half_applied(host);
+    return !host->dead && !restoring(host) && !half_applied(host) && !machine_busy(host);
 }
 
 /* ---- limits.c ---- */
@@ -48,6 +57,16 @@ void reads_failed(struct host *host, const struct raft_effect *effect);
 bool reads_run(struct host *host, uint64_t until_us); /* Runs a slice of queries. Returns true if more can run. */
 void reads_abandon(struct host *host);                /* Refuses all queries in rounds, because this node stops. */
 void reads_deinit(struct host *host);
+bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms); /* false: the query was sent elsewhere. */
+/* Ends a query that the machine has run. Its result is in apply->reply. */
+void reads_answer(struct host *host, struct waiter *waiter, enum error_code code, uint64_t min_ms);
+
+/* ---- long.c ---- */
+void long_queue(struct host *host, struct waiter *waiter, uint64_t min_ms); /* The query has returned TIMEOUT. */
+void long_query_ended(struct host *host);                                   /* Lets other work go first. */
+/* Starts or interrupts a call in the background. `more`: short queries or a snapshot have work left. */
+bool long_turn(struct host *host, bool more);
+uint64_t long_wakes_us(const struct host *host);
 
 /* ---- live.c ---- */
 void live_admit(struct host *host, struct waiter *waiter); /* Turns a LIVE request into a query with `live` set. */
@@ -55,10 +74,14 @@ void live_route(struct host *host, struct waiter *waiter);
 void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms); /* Called where a plain query would run. */
 void live_leave(struct host *host, struct waiter *waiter, bool answers);   /* The request wakes, or is cancelled. */
 void live_propose_clock_entry(struct host *host); /* A leader proposes one unless the replicated time is recent. */
+void live_catch_up(struct host *host);            /* Lets the views know what a call in the background has changed. */
 void live_close(struct host *host);
 size_t live_views(const struct host *host);
 size_t live_bytes(const struct host *host);     /* Returns the memory of all views. */
 size_t live_bytes_max(const struct host *host); /* Returns their share of client_memory_max. */
+bool live_start_long(struct host *host);        /* Returns false if no view waits for the background. */
+bool live_long_waits(const struct host *host);
+bool live_long_wanted(const struct host *host); /* Returns true if a view runs there, and requests wait for it. */
 bool live_turn(struct host *host, uint64_t until_us);
 uint64_t live_wakes_us(const struct host *host);
 

@@ -20,18 +20,11 @@ static void write_timers(const struct host *host, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
     mp_put_u64(&map, "expired", host->counters.keys_expired);
-    mp_put_u64(&map, "expiring", timers_pending(host).expiries);
+    mp_put_u64(&map, "expiring", machine_figures(host).pending.expiries);
     mp_put_u64(&map, "failed", host->counters.timers_failed);
     if (host->apply->timers.due_ms != MACHINE_NEVER) mp_put_u64(&map, "next_ms", host->apply->timers.due_ms);
-    mp_put_u64(&map, "pending", timers_pending(host).timers);
+    mp_put_u64(&map, "pending", machine_figures(host).pending.timers);
     mp_put_u64(&map, "run", host->counters.timers_run);
-}
-
-/* Returns the size of the state as counted for state_bytes_max, or 0 if it is not known. */
-static uint64_t bytes_held(const struct host *host)
-{
-    bool known = host->apply->app_loaded && host->machine.bytes != NULL;
-    return known ? host->machine.bytes(host->machine.context) : 0;
 }
 
 static void write_app(const struct host *host, struct buffer *out)
@@ -89,6 +82,7 @@ static void write_counters(const struct host_counters *counters, struct buffer *
     mp_put_u64(&map, "applied", counters->applied);
     mp_put_u64(&map, "forwards", counters->forwards);
     mp_put_u64(&map, "live_runs", counters->live_runs);
+    mp_put_u64(&map, "long_calls", counters->long_calls);
     mp_put_u64(&map, "proposals", counters->proposals);
     mp_put_u64(&map, "propose_steps", counters->propose_steps);
     mp_put_u64(&map, "read_rounds", counters->read_rounds);
@@ -177,7 +171,7 @@ void host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "configuration_index", status.configuration_index);
     mp_put_text(&map, "consistency", host_consistency_name(host->divergence->report.consistency));
     write_counters(&host->counters, mp_put(&map, "counters"));
-    mp_put_u64(&map, "deploying_at", host->deploy->index);
+    mp_put_u64(&map, "deploying_at", deploying(host) ? host->apply->entry.index : 0);
     mp_put_boolean(&map, "disk_full", host->disk_full);
     mp_put_u64(&map, "durable_index", status.durable_index);
     mp_put_u64(&map, "first_index", status.first_index);
@@ -198,7 +192,7 @@ void host_status(const struct host *host, struct buffer *out)
     mp_put_text(&map, "role", host->raft != NULL ? raft_role_name(host->role) : "uninitialized");
     write_sessions(&host->system->sessions, mp_put(&map, "sessions"));
     write_snapshot(host, &status, mp_put(&map, "snapshot"));
-    mp_put_u64(&map, "state_bytes", bytes_held(host));
+    mp_put_u64(&map, "state_bytes", machine_figures(host).bytes);
     mp_put_u64(&map, "state_bytes_max", host->settings.state_bytes_max);
     mp_put_hex(&map, "state_hash", host_applied(host).state_hash);
     mp_put_boolean(&map, "stopping", host->stop.stage != STOP_NONE);
@@ -272,8 +266,8 @@ struct host_load host_load(const struct host *host)
         .waiting = host->waiters.count,
         .live_views = live_views(host),
         .waiting_bytes = host->waiters.bytes,
-        .state_bytes = bytes_held(host),
-        .pending = timers_pending(host),
+        .state_bytes = machine_figures(host).bytes,
+        .pending = machine_figures(host).pending,
         .state_bytes_max = host->settings.state_bytes_max,
         .memory_bytes = host->memory_bytes,
         .apply_pending = host->apply->committed - host->apply->applied,

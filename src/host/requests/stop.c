@@ -67,7 +67,7 @@ void stop_turn(struct host *host)
                    host->bootstrap->stage != BOOTSTRAP_STORING && !saves;
     if (stop->stage == STOP_DRAINING && (drained || host->now_us >= stop->last_us)) {
         submit_send_refusals(host);
-        deploy_abandon(host); /* not a crash: the next process repeats the deploy */
+        background_abandon(host); /* the next process repeats the entry */
         if (host->apply->timers.firing) report_applying(host, 0);
         stop->stage = STOP_DONE;
         host->ready = false;

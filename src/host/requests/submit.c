@@ -29,6 +29,9 @@ static const struct {
     [WAITER_SNAPSHOT] = {ERROR_TIMEOUT, "the snapshot is not complete yet: it is being taken"},
     [WAITER_PROPOSED] = {ERROR_TIMEOUT, NULL},
     [WAITER_FORWARDED] = {ERROR_TIMEOUT, NULL},
+    [WAITER_LONG] = {ERROR_TIMEOUT, "other long queries have kept this node busy: try again, or ask another node"},
+    [WAITER_RUNNING] = {ERROR_TIMEOUT, "the query ran until the request's timeout: let it read less, or raise the "
+                                       "timeout (request_timeout_ms)"},
     [WAITER_READING] = {ERROR_TIMEOUT, "no majority confirmed in time that the answer would be the newest"},
 };
 
@@ -305,6 +308,11 @@ static void send_refusal(struct host *host, struct waiter *waiter)
     answer_error(host, waiter, waiter->code, message);
 }
 
+static bool waits_for_machine(const struct host *host, const struct waiter *waiter)
+{
+    return machine_busy(host) && (waiter->state == WAITER_STALE || waiter->state == WAITER_READING);
+}
+
 /* A waiter that wakes before its deadline is routed again. */
 void submit_expire(struct host *host)
 {
@@ -317,6 +325,9 @@ void submit_expire(struct host *host)
             answer_later(host, waiter, ERROR_OVERLOADED, NULL);
         } else if (waiter->state == WAITER_WATCHING) {
             live_leave(host, waiter, true);
+        } else if (waiter->deadline_us <= host->now_us && waits_for_machine(host, waiter)) {
+            answer_error(host, waiter, overdue_rows[waiter->state].code,
+                         "this node was busy with a long command or query: try again, or ask another node");
         } else if (waiter->deadline_us <= host->now_us) {
             answer_error(host, waiter, overdue_rows[waiter->state].code, overdue_rows[waiter->state].message);
         } else if (waiter->state == WAITER_FORWARDED) {

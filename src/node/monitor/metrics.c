@@ -185,6 +185,7 @@ static void write_host(struct node *node, struct buffer *out)
         {"reads_total", "queries for which leadership was confirmed", host.reads},
         {"read_rounds_total", "rounds that confirmed leadership for queries", host.read_rounds},
         {"live_runs_total", "runs of live queries", host.live_runs},
+        {"long_calls_total", "commands, queries and deploys that ran in the background", host.long_calls},
         {"entries_applied_total", "entries applied to the state machine", host.applied},
         {"append_messages_total", "append messages sent to followers", host.append_messages},
         {"append_entries_total", "entries sent to followers", host.append_entries},

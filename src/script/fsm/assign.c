@@ -140,11 +140,12 @@ struct state_table *fsm_build(lua_State *L, int at, unsigned depth)
     struct budget *budget = budget_of(L);
     struct builder builder = {
         .L = L,
-        .steps_max = budget->steps_left > 0 ? (uint64_t)budget->steps_left : 0,
+        .steps_max = budget_steps_available(budget),
         .bytes_max = fsm_growth_max(fsm_of(L)),
     };
     if (depth > VALUE_DEPTH_MAX) raise_build_error(L, at, depth);
     struct state_table *built = build(&builder, at, VALUE_DEPTH_MAX - depth + 1);
+    if (!built) budget_expect(L, builder.steps);
     if (!built) raise_build_error(L, at, depth);
     budget_take(budget, builder.steps);
     return built;
@@ -189,6 +190,7 @@ static void refuse_duplicate(lua_State *L, const struct state_table *table, stru
 void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, int at)
 {
     struct state_value value = tree_value(L, at);
+    fsm_expect_value(L, table, key);
     if (value.type != STATE_TABLE) {
         if (value.type != STATE_NIL) refuse_duplicate(L, table, key);
         put(L, table, key, value);
@@ -203,5 +205,6 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
 
 void fsm_delete(lua_State *L, struct state_table *table, struct state_key key)
 {
+    fsm_expect_value(L, table, key);
     put(L, table, key, state_nil());
 }

@@ -38,38 +38,60 @@ static enum error_code write_busy(struct fsm *fsm, struct buffer *reply, size_t 
     return ERROR_REJECTED;
 }
 
-enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struct buffer *reply)
+/* Runs the calls from `at` on. TIMEOUT: `at` names the call that was interrupted. */
+static enum error_code run_calls(struct fsm *fsm, struct slice body, uint32_t count, bool writes,
+                                 struct fsm_postponed *at, struct buffer *reply)
 {
-    struct mp_reader reader = mp_reader_of(body);
-    const size_t begin = reply->size;
-    uint64_t seed, steps = 0;
-    uint32_t count;
-    bool query, valid = mp_read_array(&reader, &count) && mp_skip(&reader, NULL) && mp_read_array(&reader, &count) &&
-                        count > 0 && mp_read_u64(&reader, &seed);
-    if (!valid) {
-        reply_write_error(reply, ERROR_BAD_REQUEST, "a batch is the array [seed, call, call ...]");
-        return ERROR_BAD_REQUEST;
-    }
-    fsm->reads = 0;
-    random_init(&fsm->random, fsm->entry.seed ^ seed);
-    buffer_append(reply, (uint8_t[STRING_HEAD]){0xc6}, STRING_HEAD);
-    for (uint32_t i = 1; i < count && i <= BATCH_CALLS; i++) {
+    struct mp_reader reader = mp_reader_of(slice_of(body.data + at->body_at, body.size - at->body_at));
+    fsm->reads = at->reads;
+    fsm->random = at->random;
+    for (; at->call < count && at->call <= BATCH_CALLS; at->call++) {
         struct fsm_call call = {.fsm = fsm, .reply = reply, .has_database = true};
+        bool query;
+        at->body_at = (size_t)(reader.at - body.data);
+        at->reads = fsm->reads;
+        at->random = fsm->random;
         if (!read_call(&reader, &call, &query) || !(query || writes)) break;
         buffer_append_byte(reply, 0);
         size_t reply_start = reply->size;
         enum error_code code = query ? fsm_call_query(&call) : fsm_call_command(&call, state_bytes(fsm->state));
-        if (code == ERROR_INTERNAL) return code;
+        if (code == ERROR_TIMEOUT) reply->size = reply_start - 1;
+        if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
         if (code == ERROR_COMMAND_FAILED && fsm->budget.stop == BUDGET_STEPS)
             code = write_busy(fsm, reply, reply_start);
         reply->data[reply_start - 1] = (uint8_t)code;
-        steps += fsm->budget.steps_max - (uint64_t)fsm->budget.steps_left;
-        if (fsm->budget.stop != BUDGET_RUNS || fsm->reads >= BATCH_READS || steps >= BATCH_STEPS ||
-            reply->size - begin >= BATCH_REPLY_BYTES)
+        at->steps += fsm->budget.steps_max - (uint64_t)fsm->budget.steps_left;
+        if (fsm->budget.stop != BUDGET_RUNS || fsm->reads >= BATCH_READS || at->steps >= BATCH_STEPS ||
+            reply->size - at->reply_at >= BATCH_REPLY_BYTES)
             break;
     }
-    put_u32(reply->data + begin + 1, __builtin_bswap32((uint32_t)(reply->size - begin - STRING_HEAD)));
+    size_t size = reply->size - at->reply_at - STRING_HEAD;
+    put_u32(reply->data + at->reply_at + 1, __builtin_bswap32((uint32_t)size));
     return ERROR_OK;
+}
+
+/* The commands before an interrupted one are committed, so a batch that writes continues where it was. */
+enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struct buffer *reply)
+{
+    struct mp_reader reader = mp_reader_of(body);
+    uint64_t seed;
+    uint32_t count;
+    bool valid = mp_read_array(&reader, &count) && mp_skip(&reader, NULL) && mp_read_array(&reader, &count) &&
+                 count > 0 && mp_read_u64(&reader, &seed);
+    if (!valid) {
+        reply_write_error(reply, ERROR_BAD_REQUEST, "a batch is the array [seed, call, call ...]");
+        return ERROR_BAD_REQUEST;
+    }
+    struct fsm_postponed *at = &fsm->postponed;
+    if (!at->batch) {
+        *at = (struct fsm_postponed){.call = 1, .body_at = (size_t)(reader.at - body.data), .reply_at = reply->size};
+        random_init(&at->random, fsm->entry.seed ^ seed);
+        buffer_append(reply, (uint8_t[STRING_HEAD]){0xc6}, STRING_HEAD);
+    }
+    enum error_code code = run_calls(fsm, body, count, writes, at, reply);
+    at->batch = code == ERROR_TIMEOUT && writes;
+    if (code == ERROR_TIMEOUT && !writes) reply->size = at->reply_at;
+    return code;
 }
 
 /* ---- fsm.redis ---- */
@@ -179,7 +201,7 @@ int fsm_publish(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     struct slice channel = sandbox_check_text(L, 1), message = sandbox_check_text(L, 2);
-    if (fsm->mode != FSM_COMMAND || fsm->budget.sliced) return sandbox_raise(L, "only a command can publish");
+    if (fsm->mode != FSM_COMMAND || fsm->migrating) return sandbox_raise(L, "only a command can publish");
     budget_charge_bytes(L, channel.size + message.size);
     if (fsm->published.size + channel.size + message.size > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
     mp_write_string(&fsm->published, channel);
@@ -192,11 +214,20 @@ void fsm_subscribe(struct fsm *fsm, const struct fsm_subscriber *subscriber)
     fsm->subscriber = subscriber;
 }
 
+void fsm_send_published(struct fsm *fsm, struct buffer *messages)
+{
+    struct mp_reader reader = mp_reader_of(buffer_slice(messages));
+    struct slice channel, message;
+    while (fsm->subscriber && mp_read_string(&reader, &channel) && mp_read_string(&reader, &message))
+        fsm->subscriber->message(fsm->subscriber->context, channel, message);
+    buffer_deinit(messages);
+}
+
 void fsm_end_published(struct fsm *fsm, bool committed)
 {
-    struct mp_reader reader = mp_reader_of(buffer_slice(&fsm->published));
-    struct slice channel, message;
-    while (committed && fsm->subscriber && mp_read_string(&reader, &channel) && mp_read_string(&reader, &message))
-        fsm->subscriber->message(fsm->subscriber->context, channel, message);
+    if (committed && fsm_in_background(fsm))
+        buffer_append_slice(&fsm->unsent, buffer_slice(&fsm->published));
+    else if (committed)
+        fsm_send_published(fsm, &fsm->published);
     buffer_deinit(&fsm->published);
 }

@@ -46,9 +46,7 @@ static const struct hint hints[] = {
 
 static int base_log(lua_State *L)
 {
-    const struct fsm *fsm = fsm_of(L);
-    const char *text = value_join(L, sandbox_log_text);
-    if (fsm->log) fsm->log(fsm->log_context, text);
+    fsm_log(fsm_of(L), value_join(L, sandbox_log_text));
     return 0;
 }
 

@@ -84,6 +84,7 @@ const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
         snprintf(text, FSM_MESSAGE_MAX, "a string of more than %" PRIu64 " bytes (block_bytes_max)", budget->block_max);
         break;
     case BUDGET_STATE: fsm_full_text(fsm, text); break;
+    case BUDGET_INTERRUPTED: snprintf(text, FSM_MESSAGE_MAX, "it was interrupted"); break;
     case BUDGET_EXHAUSTED:
         snprintf(text, FSM_MESSAGE_MAX,
                  "the system has no memory for the state machine, which is within its own limits");
@@ -146,7 +147,7 @@ int fsm_overdraw(lua_State *L)
     struct fsm *fsm = fsm_of(L);
     lua_Integer percent = luaL_checkinteger(L, 1);
     luaL_argcheck(L, percent >= 0 && percent <= 100, 1, "a percentage from 0 to 100 expected");
-    if (fsm->mode != FSM_COMMAND || fsm->budget.sliced) return sandbox_raise(L, "only a command can overdraw");
+    if (fsm->mode != FSM_COMMAND || fsm->migrating) return sandbox_raise(L, "only a command can overdraw");
     fsm->overdraft_percent = (uint64_t)percent;
     return 0;
 }

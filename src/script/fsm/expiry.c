@@ -239,15 +239,18 @@ void expiry_rotate(lua_State *L, const struct state_table *table, struct state_r
 }
 
 /* An expiry ends with its key, so the key exists. */
-void expiry_fire(struct fsm *fsm, struct slice path)
+bool expiry_fire(struct fsm *fsm, struct slice path)
 {
     struct mp_reader keys = mp_reader_of(path);
     struct state_table *table = state_root(fsm->state);
     struct state_key key = tree_read_key(&keys);
     for (; !mp_at_end(&keys); key = tree_read_key(&keys)) table = state_get_table(table, key);
     assert(state_get(table, key).type != STATE_NIL);
+    uint64_t keys_max = fsm->budget.work_max / FSM_KEY_STEPS;
+    if (fsm_in_foreground(fsm) && state_count_below(table, key, keys_max) > keys_max) return false;
     expiry_detach(fsm, table, key);
     state_put(fsm->state, table, key, state_nil());
+    return true;
 }
 
 /* ---- for scripts ---- */

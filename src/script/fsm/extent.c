@@ -108,8 +108,9 @@ static void price_value(struct price *price, int at, int depth)
 void fsm_charge_refused(lua_State *L, int at)
 {
     struct budget *budget = budget_of(L);
-    struct price price = {.L = L, .steps_max = budget->steps_left > 0 ? (uint64_t)budget->steps_left : 0};
+    struct price price = {.L = L, .steps_max = budget_steps_available(budget)};
     price_value(&price, at, 0);
+    budget_expect(L, price.steps);
     if (budget_take(budget, price.steps * (price.has_cycle ? VALUE_DEPTH_MAX : 1))) return;
     budget_take(budget, price.steps_max);
     budget_interrupt(budget);
@@ -151,6 +152,7 @@ static struct extent measure_stored(const struct state_table *table)
 static struct extent measure_handle(lua_State *L, int at, int known, int depth)
 {
     const struct state_table *table = fsm_check_table(L, at);
+    fsm_expect_table(L, table);
     if (!fsm_check_handle(L, at)->has_links) return measure_stored(table);
     struct extent extent = {state_weight(table), 1};
     struct state_cursor cursor;

@@ -126,7 +126,7 @@ void fsm_collect(struct fsm *fsm)
 void fsm_free(struct fsm *fsm)
 {
     if (!fsm) return;
-    fsm_upgrade_abandon(fsm);
+    fsm_free(fsm->successor);
     state_restore_free(fsm->stage);
     state_free(fsm->replaced);
     close_fsm(fsm);
@@ -136,6 +136,8 @@ void fsm_free(struct fsm *fsm)
     buffer_deinit(&fsm->types);
     buffer_deinit(&fsm->redis);
     buffer_deinit(&fsm->published);
+    buffer_deinit(&fsm->unsent);
+    buffer_deinit(&fsm->places);
     buffer_deinit(&fsm->fired);
     buffer_deinit(&fsm->path);
     buffer_deinit(&fsm->carried);
@@ -151,6 +153,9 @@ void fsm_reset(struct fsm *fsm)
     fsm_set_limits(fsm, &before.settings);
     fsm->budget.exhausted = before.budget.exhausted;
     fsm->budget.fail_in = before.budget.fail_in;
+    fsm->budget.work_max = before.budget.work_max;
+    fsm->budget.work_us_max = before.budget.work_us_max;
+    fsm->postponed = (struct fsm_postponed){0};
     fsm->handle_count = 0;
     fsm->loaded = false;
 }
@@ -230,18 +235,14 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
         status = lua_pcall(L, 2, 0, 0); /* The message handler would replace the script's traceback. */
     }
     numbers_use(outer);
-    enum error_code code = fsm_run_ended(fsm, status);
-    return code == ERROR_OK ? call->code : code;
-}
-
-enum error_code fsm_run_ended(struct fsm *fsm, int status)
-{
     budget_finish(&fsm->budget, status);
     fsm->mode = FSM_IDLE;
     fsm->denied = (struct slice){0};
     fsm_end_handles(fsm);
+    if (fsm->logged.size > 0) fsm_end_log(fsm, fsm->budget.stop != BUDGET_INTERRUPTED);
     if (fsm->budget.exhausted) return ERROR_INTERNAL;
-    return status != LUA_OK || fsm->budget.stop != BUDGET_RUNS ? ERROR_COMMAND_FAILED : ERROR_OK;
+    if (fsm->budget.stop == BUDGET_INTERRUPTED) return ERROR_TIMEOUT;
+    return status != LUA_OK || fsm->budget.stop != BUDGET_RUNS ? ERROR_COMMAND_FAILED : call->code;
 }
 
 /* Ends a call without running the command or query. */
@@ -295,16 +296,6 @@ static void machine_configure(void *context, const struct settings *settings)
     fsm_set_limits(context, settings);
 }
 
-static enum error_code machine_load(void *context, const struct machine_entry *entry, struct slice bundle,
-                                    struct slice config, struct error *error)
-{
-    struct fsm *fsm = context;
-    assert(!fsm->loaded);
-    enum error_code code = fsm_load(fsm, entry, bundle, &config, error);
-    if (code != ERROR_OK) fsm_reset(fsm); /* load may be called again */
-    return code;
-}
-
 enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
                          const struct slice *config, struct error *error)
 {
@@ -314,13 +305,16 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     begin_entry(fsm, entry);
     fsm->bundle = bundle;
     struct fsm_call call = {.fsm = fsm, .config = config};
+    const uint64_t work_max = fsm->budget.work_max;
+    fsm->budget.work_max = 0; /* Restoring a snapshot loads the code in the foreground, and cannot be repeated. */
     state_begin(fsm->state);
     code = fsm_run(fsm, fsm_load_app, &call, FSM_LOADING);
+    fsm->budget.work_max = work_max;
     fsm->bundle = (struct slice){0};
     if (code) {
         state_rollback(fsm->state);
         char text[FSM_MESSAGE_MAX];
-        return error_set(error, code == ERROR_INTERNAL ? code : ERROR_SCRIPT, "%s", fsm_failure_text(fsm, text));
+        return error_set(error, code == ERROR_COMMAND_FAILED ? ERROR_SCRIPT : code, "%s", fsm_failure_text(fsm, text));
     }
     state_commit(fsm->state);
     fsm->loaded = true;
@@ -373,6 +367,7 @@ static enum error_code run_call(struct fsm_call *call, enum fsm_mode mode)
     size_t before = call->reply->size;
     enum error_code code = fsm_run(fsm, run_named, call, mode);
     if (code == ERROR_OK) record_peaks(fsm, call->reply->size - before);
+    if (code == ERROR_TIMEOUT) call->reply->size = before;
     if (code == ERROR_COMMAND_FAILED || code == ERROR_INTERNAL) {
         call->reply->size = before;
         fsm_write_failure(fsm, call->reply);
@@ -415,12 +410,16 @@ enum error_code fsm_call_query(struct fsm_call *call)
 static enum error_code call_body(struct fsm *fsm, struct slice body, const uint64_t *before, struct buffer *reply)
 {
     struct fsm_call call = {.fsm = fsm, .reply = reply};
-    if (batch_is(body)) return fsm_batch(fsm, body, before != NULL, reply);
-    if (!read_body(body, &call)) {
-        reply_write_error(reply, ERROR_BAD_REQUEST, "a request is the msgpack array [name, arguments]");
-        return ERROR_BAD_REQUEST;
-    }
-    return before ? fsm_call_command(&call, *before) : fsm_call_query(&call);
+    enum error_code code = ERROR_BAD_REQUEST;
+    budget_begin_work(&fsm->budget);
+    if (batch_is(body))
+        code = fsm_batch(fsm, body, before != NULL, reply);
+    else if (read_body(body, &call))
+        code = before ? fsm_call_command(&call, *before) : fsm_call_query(&call);
+    else
+        reply_write_error(reply, code, "a request is the msgpack array [name, arguments]");
+    if (fsm_in_background(fsm)) budget_collect(&fsm->budget); /* or the next call would, in the foreground */
+    return code;
 }
 
 enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body, uint64_t before,
@@ -448,8 +447,7 @@ static enum error_code machine_query(void *context, struct slice body, struct bu
 
 static uint64_t machine_hash(void *context)
 {
-    const struct fsm *fsm = context;
-    return fsm->upgrade ? fsm->hash_before_upgrade : state_hash(fsm->state);
+    return state_hash(((const struct fsm *)context)->state);
 }
 
 const struct state *fsm_state(const struct fsm *fsm)
@@ -485,7 +483,7 @@ void fsm_machine(struct fsm *fsm, struct machine *machine)
     *machine = (struct machine){
         .context = fsm,
         .configure = machine_configure,
-        .load = machine_load,
+        .pace = fsm_pace,
         .apply = machine_apply,
         .query = machine_query,
         .hash = machine_hash,

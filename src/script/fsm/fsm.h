@@ -20,6 +20,10 @@ void fsm_free(struct fsm *fsm);
 void fsm_collect(struct fsm *fsm);
 void fsm_machine(struct fsm *fsm, struct machine *machine); /* Fills the table; its context is the fsm. */
 
+void fsm_end_thread(void); /* A thread that has run calls of a machine calls this before it ends. */
+
+/* The functions from here to fsm_dispatches may be called while another thread runs a call of the machine. */
+
 /* Does the app have a command, or a query, of this name? false for both before it is loaded. */
 bool fsm_has_command(const struct fsm *fsm, struct slice name);
 bool fsm_has_query(const struct fsm *fsm, struct slice name);
@@ -45,7 +49,8 @@ const struct fsm_redis *fsm_redis_rows(const struct fsm *fsm, size_t *count);
 bool fsm_dispatches(const struct fsm *fsm, struct slice name); /* Has this name a row with `dispatches`? */
 
 /* `message` gets what a command has given to ctx.publish, when the command commits. `skipped` reports that the state
- * was restored from a snapshot, so messages may be missing or repeated. Both run within a call of the machine. */
+ * was restored from a snapshot, so messages may be missing or repeated. Both run within a call of the machine, never in
+ * the background. */
 struct fsm_subscriber {
     void *context;
     void (*message)(void *context, struct slice channel, struct slice message);

@@ -21,6 +21,17 @@ struct fsm_handle {
     uint32_t next;              /* The number of the next link, or of the next free handle; 0: none. */
 };
 
+/* How far a batch or a timer had come when a command in it was too long for the foreground. */
+struct fsm_postponed {
+    bool batch, timer;
+    uint32_t call;         /* The batch's next call, from 1. */
+    size_t body_at;        /* The offset of that call in the body. */
+    size_t reply_at;       /* The offset of the batch's reply. */
+    uint64_t steps, reads; /* What the earlier calls have used. */
+    struct random random;
+    uint64_t bytes; /* The size of the state before the timer was taken from the queue. */
+};
+
 struct fsm {
     struct budget budget; /* must be the first field, for budget_of */
     struct settings settings;
@@ -30,8 +41,9 @@ struct fsm {
     struct state_restore *restore;   /* The snapshot that is being restored, or null. */
     struct state_restore *stage;     /* The restore in the background, or null. */
     uint64_t stage_bytes_max;        /* The state_bytes_max of that restore. */
-    struct fsm_upgrade *upgrade;     /* The upgrade that is under way, or null. */
-    uint64_t hash_before_upgrade;
+    struct fsm *successor;           /* The VM that takes over when the call in the background has ended, or null. */
+    struct fsm_postponed postponed;
+    bool migrating;
     struct state *replaced; /* An old state that is being freed piece by piece, or null. */
     enum fsm_mode mode;
     bool loaded;
@@ -46,6 +58,9 @@ struct fsm {
     struct buffer types;            /* What fsm_types returns. */
     struct buffer redis;            /* What fsm_redis_rows returns. */
     struct buffer published;        /* The channels and messages of the running command, as msgpack. */
+    struct buffer unsent;           /* The same of committed commands, until the call in the background has ended. */
+    struct buffer logged;           /* The lines of a command that may be interrupted. Each ends with a zero. */
+    struct buffer places;           /* Where the commands and queries are defined (describe.c). */
     const struct fsm_subscriber *subscriber;
     struct slice denied; /* The running call's ctx.denied. */
     struct fsm_handle *handles;
@@ -88,9 +103,9 @@ struct fsm_call {
 
 /* ---- fsm.c ---- */
 /* Makes a protected call, and returns call->code if the function returns. Otherwise returns COMMAND_FAILED, or INTERNAL
- * if the system has no memory, and leaves the error on top of the Lua stack for fsm_failure_text. */
+ * if the system has no memory, and leaves the error on top of the Lua stack for fsm_failure_text. TIMEOUT: the call was
+ * interrupted. */
 enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call *call, enum fsm_mode mode);
-enum error_code fsm_run_ended(struct fsm *fsm, int status);            /* Ends a call as fsm_run does. */
 void fsm_set_limits(struct fsm *fsm, const struct settings *settings); /* Sets the budget of commands. */
 #define RECORDS_UNPACKED 64 /* state_pack skips the latest records, which may soon change again. */
 /* These two run a command in its own transaction. `before` is the state's size, for fsm_is_full. fsm_apply also makes
@@ -113,12 +128,34 @@ void fsm_take_redis(lua_State *L, int module); /* Checks and keeps module.redis.
 int fsm_push_denied(lua_State *L);             /* Pushes ctx.denied and returns 1, or returns 0 if nothing is denied. */
 int fsm_publish(lua_State *L);
 void fsm_end_published(struct fsm *fsm, bool committed);
+void fsm_send_published(struct fsm *fsm, struct buffer *messages); /* Gives them to the subscriber, and frees them. */
+
+/* ---- pace.c ---- */
+void fsm_pace(void *context, struct machine_pace pace);
+static inline bool fsm_in_foreground(const struct fsm *fsm) /* Returns true if a long call would be interrupted. */
+{
+    return fsm->budget.work_max > 0;
+}
+static inline bool fsm_in_background(const struct fsm *fsm)
+{
+    return fsm->budget.interrupt != NULL;
+}
+#define FSM_KEY_STEPS 4 /* Walking over one key of the state takes about as long as so many steps. */
+/* Call these before a walk in C over a table, or over the value of one of its keys. They raise if it is too large for
+ * the foreground. */
+void fsm_expect_table(lua_State *L, const struct state_table *table);
+void fsm_expect_value(lua_State *L, const struct state_table *table, struct state_key key);
+void fsm_log(struct fsm *fsm, const char *text);
+void fsm_end_log(struct fsm *fsm, bool kept); /* Writes or drops the lines that fsm_log has held back. */
+
+/* ---- describe.c ---- */
+void fsm_note_places(lua_State *L); /* Keeps what fsm_about needs to know of the VM. */
 
 /* ---- snapshot.c, upgrade.c, timers.c: each fills its part of the machine's table ---- */
 void fsm_machine_snapshots(struct machine *machine);
 void fsm_machine_upgrade(struct machine *machine);
 void fsm_machine_timers(struct machine *machine);
-void fsm_upgrade_abandon(void *context); /* Rolls back the upgrade of this fsm, if one is under way. */
+void fsm_take_successor(struct fsm *fsm); /* Replaces the VM by its successor, if there is one. */
 
 /* ---- load.c ---- */
 int fsm_load_app(lua_State *L);
@@ -228,7 +265,8 @@ void expiry_copy_to(lua_State *L, const struct state_table *table);
 void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count);
 void expiry_rotate(lua_State *L, const struct state_table *table, struct state_rotation rotation); /* The same. */
 bool expiry_is_within(struct fsm *fsm, const struct state_table *table); /* Does any key expire, at any depth? */
-void expiry_fire(struct fsm *fsm, struct slice path); /* Removes an expired key. A transaction must be open. */
+/* Removes an expired key. A transaction must be open. false: its value is too large for the foreground. */
+bool expiry_fire(struct fsm *fsm, struct slice path);
 
 /* ---- environment.c ---- */
 void fsm_open_environment(lua_State *L);   /* Sets up the globals and libraries. */

@@ -40,6 +40,7 @@ static bool resolve(lua_State *L, const struct fsm_handle *link, unsigned depth)
 {
     struct fsm *fsm = fsm_of(L);
     struct state_table *table = link->target;
+    fsm_expect_table(L, table);
     if (!resolve_within(L, fsm_handle_of(fsm, table), depth)) return false;
     struct state_key key;
     struct state_table *parent = fsm_handle_of(fsm, state_parent(link->table, &key))->table;

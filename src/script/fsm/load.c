@@ -50,6 +50,7 @@ void fsm_clear_names(struct fsm *fsm)
     buffer_clear(&fsm->names);
     buffer_clear(&fsm->types);
     buffer_clear(&fsm->redis);
+    buffer_clear(&fsm->places);
     struct mp_map map = mp_map_begin(&fsm->names);
     fsm->commands_at = mp_put(&map, "commands")->size;
     mp_write_array(&fsm->names, 0);
@@ -185,6 +186,7 @@ int fsm_load_app(lua_State *L)
     fsm->queries = take_functions(L, checked, "queries");
     fsm_take_arguments(L, checked);
     fsm_take_redis(L, checked);
+    fsm_note_places(L);
     lua_getfield(L, checked, "version");
     fsm->version = lua_tointeger(L, -1);
     fsm->migrate = lua_getfield(L, checked, "migrate") == LUA_TNIL ? 0 : luaL_ref(L, LUA_REGISTRYINDEX);

@@ -38,7 +38,6 @@ static enum error_code restore_begin(void *context, const struct machine_entry *
                                      struct error *error)
 {
     struct fsm *fsm = context;
-    fsm_upgrade_abandon(fsm);
     fsm_reset(fsm);
     const struct settings limits = fsm->settings;
     struct settings none = limits;

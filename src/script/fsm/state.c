@@ -125,6 +125,7 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
     if (!sandbox_is_handle(L, at)) return false;
     const struct fsm *fsm = fsm_of(L);
     struct state_table *table = fsm_check_table(L, at);
+    fsm_expect_table(L, table);
     if (fsm_check_handle(L, at)->has_links) {
         fsm_check_copy(L, at);
         copy_out(L, table, depth);
@@ -286,6 +287,7 @@ static void rotate(lua_State *L, struct state_table *table, lua_Integer first, l
     const struct state_rotation rotation = {(uint32_t)first - 1, (uint32_t)count, (uint32_t)by};
     uint64_t before = state_written(state);
     budget_charge(L, 2 * (uint64_t)count);
+    fsm_expect_table(L, table);
     budget_charge(L, state_rotate(state, table, rotation) / MOVED_PER_STEP);
     fsm_charge_written(L, before);
     expiry_rotate(L, table, rotation);
@@ -322,6 +324,7 @@ static void permute_elements(lua_State *L, const uint32_t *order, uint32_t count
     struct state_table *table = fsm_check_writable(L, 1);
     if (!order) return;
     if (state_length(table) != count) luaL_error(L, "the list changed while it was sorted");
+    fsm_expect_table(L, table);
     budget_charge(L, state_permute(fsm_of(L)->state, table, order, count) / MOVED_PER_STEP);
     fsm_charge_written(L, state_written(fsm_of(L)->state));
     expiry_permute(L, table, order, count);

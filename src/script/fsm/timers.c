@@ -218,30 +218,10 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     state_commit(fsm->state);
 }
 
-/* This makes two transactions, so that the timer is removed even if its command fails. */
-static enum error_code machine_fire(void *context, const struct machine_entry *entry, bool skip,
-                                    struct machine_timer *timer, struct buffer *reply)
+/* Runs the command of a timer that was taken from the queue. `bytes` is the size of the state before that. */
+static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *entry, const struct machine_timer *timer,
+                                 uint64_t bytes, struct buffer *reply)
 {
-    struct fsm *fsm = context;
-    struct state_key key;
-    struct state_value value;
-    uint64_t bytes = state_bytes(fsm->state);
-    *timer = (struct machine_timer){.due_ms = peek(fsm, &key, &value)};
-    if (timer->due_ms == MACHINE_NEVER) return ERROR_OK;
-    state_begin(fsm->state);
-    if (value.type == STATE_STRING)
-        take_timer(fsm, key.string, value.string, skip ? MACHINE_NEVER : entry->time_ms, timer);
-    else
-        expiry_fire(fsm, slice_of(key.string.data + 9, key.string.size - 9));
-    state_commit(fsm->state);
-    if (timer->id == 0) {
-        state_pack(fsm->state, RECORDS_UNPACKED);
-        return ERROR_OK;
-    }
-    if (skip) {
-        reply_write_error(reply, ERROR_COMMAND_FAILED, "an operator skipped the entry, which ends this timer");
-        return ERROR_COMMAND_FAILED;
-    }
     const struct machine_entry last = fsm->entry; /* Queries must see the entry that snapshots keep. */
     const struct machine_entry own = {.index = entry->index,
                                       .term = entry->term,
@@ -254,7 +234,37 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
     fsm->timer = 0;
     fsm->entry = last;
     if (code == ERROR_STATE_FULL) retry_later(fsm, timer, entry->time_ms);
+    fsm->postponed = (struct fsm_postponed){.timer = code == ERROR_TIMEOUT, .bytes = bytes};
     return code;
+}
+
+/* This makes two transactions, so that the timer is removed even if its command fails. */
+static enum error_code machine_fire(void *context, const struct machine_entry *entry, bool skip,
+                                    struct machine_timer *timer, struct buffer *reply)
+{
+    struct fsm *fsm = context;
+    struct state_key key;
+    struct state_value value;
+    uint64_t bytes = state_bytes(fsm->state);
+    bool done = true;
+    if (fsm->postponed.timer) return run_timer(fsm, entry, timer, fsm->postponed.bytes, reply);
+    *timer = (struct machine_timer){.due_ms = peek(fsm, &key, &value)};
+    if (timer->due_ms == MACHINE_NEVER) return ERROR_OK;
+    state_begin(fsm->state);
+    if (value.type == STATE_STRING)
+        take_timer(fsm, key.string, value.string, skip ? MACHINE_NEVER : entry->time_ms, timer);
+    else
+        done = expiry_fire(fsm, slice_of(key.string.data + 9, key.string.size - 9));
+    state_commit(fsm->state);
+    if (timer->id == 0) {
+        state_pack(fsm->state, RECORDS_UNPACKED);
+        return done ? ERROR_OK : ERROR_TIMEOUT;
+    }
+    if (skip) {
+        reply_write_error(reply, ERROR_COMMAND_FAILED, "an operator skipped the entry, which ends this timer");
+        return ERROR_COMMAND_FAILED;
+    }
+    return run_timer(fsm, entry, timer, bytes, reply);
 }
 
 static uint64_t machine_advance(void *context, uint64_t time_ms)

@@ -59,6 +59,26 @@ static void collect_all(struct budget *budget)
 
 /* ---- ticks ---- */
 
+/* Reads the clock once for a tick's worth of steps, so a short call never does. */
+static bool is_overdue(struct budget *budget)
+{
+    struct timespec now;
+    if (budget->worked - budget->clock_read_at < STEPS_PER_TICK || budget->work_us_max == 0) return false;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    uint64_t now_us = (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_nsec / 1000;
+    if (budget->clock_read_at == 0) budget->work_began_us = now_us;
+    budget->clock_read_at = budget->worked;
+    return now_us - budget->work_began_us > budget->work_us_max;
+}
+
+/* Counts work that takes time on this node, and returns whether the call must be interrupted. */
+static bool must_interrupt(struct budget *budget, uint64_t steps)
+{
+    budget->worked += steps;
+    if (budget->work_max > 0) return budget->worked > budget->work_max || is_overdue(budget);
+    return budget->interrupt && atomic_load_explicit(budget->interrupt, memory_order_relaxed);
+}
+
 /* Only the census decides. A small memory_used proves that the command is not even near its limit, so the census is
  * skipped then. A node whose history makes memory_used large takes longer, and gives the same answer. */
 static bool holds_too_much(lua_State *L, struct budget *budget, int in_use)
@@ -85,12 +105,12 @@ static bool is_census_due(lua_State *L, uint64_t steps_since)
 static enum budget_stop check_limits(lua_State *L, struct budget *budget)
 {
     budget->steps_left -= STEPS_PER_TICK;
-    budget->slice_left -= STEPS_PER_TICK;
     const uint64_t steps = STEPS_PER_TICK + budget->charged;
     budget->steps_since_census += steps;
     budget->steps_since_operands += steps;
     budget->charged = 0;
     if (budget->steps_left < 0) return BUDGET_STEPS;
+    if (must_interrupt(budget, STEPS_PER_TICK)) return BUDGET_INTERRUPTED;
     budget->ticked_in_script = budget->lua51;
     if (census_is_too_deep(L, budget->had_large_block)) return BUDGET_STACK;
     const bool is_due = is_census_due(L, budget->steps_since_census);
@@ -126,7 +146,6 @@ static void tick(lua_State *L, lua_Debug *where)
     if (budget->stop == BUDGET_RUNS) budget->stop = check_limits(L, budget);
     if (budget->stop == BUDGET_RUNS) {
         if (lua_gethookcount(L) != STEPS_PER_TICK) lua_sethook(L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
-        if (budget->sliced && budget->slice_left <= 0 && lua_isyieldable(L)) lua_yield(L, 0);
         return;
     }
     lua_sethook(L, tick, LUA_MASKCOUNT, 1);
@@ -146,7 +165,10 @@ static void spend(struct budget *budget, uint64_t steps)
     bool was_below = budget->charged < CHARGED_MAX;
     budget->steps_left -= (int64_t)steps;
     budget->charged += steps;
-    if ((was_below && budget->charged >= CHARGED_MAX) || budget->steps_left < 0) budget_interrupt(budget);
+    bool interrupted = must_interrupt(budget, steps);
+    if (interrupted) budget->stop = BUDGET_INTERRUPTED;
+    if (interrupted || (was_below && budget->charged >= CHARGED_MAX) || budget->steps_left < 0)
+        budget_interrupt(budget);
 }
 
 /* ---- the allocator ---- */
@@ -197,6 +219,16 @@ static enum budget_stop memory_stop(const struct budget *budget)
     return budget->block_refused ? BUDGET_BLOCK : BUDGET_MEMORY;
 }
 
+void budget_begin_work(struct budget *budget)
+{
+    budget->worked = budget->clock_read_at = 0;
+}
+
+void budget_collect(struct budget *budget)
+{
+    if (budget->memory_used >= budget->collect_at) collect_all(budget);
+}
+
 /* Setting the hook also restarts Lua's count, so the ticks do not depend on the command before. */
 void budget_begin(struct budget *budget)
 {
@@ -209,12 +241,6 @@ void budget_begin(struct budget *budget)
     budget->stop = BUDGET_RUNS;
     budget->block_refused = budget->compiling = false;
     lua_sethook(budget->L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
-}
-
-void budget_slice(struct budget *budget, uint64_t steps)
-{
-    budget->sliced = true;
-    budget->slice_left = steps < INT64_MAX ? (int64_t)steps : INT64_MAX;
 }
 
 int64_t budget_begin_script(struct budget *budget)
@@ -241,7 +267,7 @@ void budget_finish(struct budget *budget, int status)
 
 void budget_collect_if_due(struct budget *budget)
 {
-    if (budget->memory_used >= budget->collect_at) collect_all(budget);
+    budget_collect(budget);
 }
 
 void budget_charge(lua_State *L, uint64_t steps)
@@ -258,6 +284,20 @@ void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size)
 {
     if (luaL_bufflen(text) + size > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
     budget_charge_bytes(L, size);
+}
+
+void budget_expect(lua_State *L, uint64_t steps)
+{
+    if (!must_interrupt(budget_of(L), steps)) return;
+    budget_of(L)->stop = BUDGET_INTERRUPTED;
+    budget_end(L, BUDGET_INTERRUPTED);
+}
+
+uint64_t budget_steps_available(const struct budget *budget)
+{
+    uint64_t steps = budget->steps_left > 0 ? (uint64_t)budget->steps_left : 0;
+    uint64_t work = budget->worked < budget->work_max ? budget->work_max - budget->worked : 0;
+    return budget->work_max > 0 && work < steps ? work : steps;
 }
 
 void budget_retain(lua_State *L, uint64_t bytes)
@@ -277,7 +317,7 @@ bool budget_take(struct budget *budget, uint64_t steps)
 {
     if (budget->steps_left < 0 || steps > (uint64_t)budget->steps_left) return false;
     spend(budget, steps);
-    return true;
+    return budget->stop != BUDGET_INTERRUPTED;
 }
 
 int budget_end(lua_State *L, enum budget_stop why)

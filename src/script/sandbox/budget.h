@@ -10,6 +10,9 @@
  * Memory and stack: ticks check them by a census of the command's values (census.h), never by what Lua has allocated.
  * The allocator refuses only one thing: a string above block_max.
  *
+ * A node may also interrupt a call, because it runs too long for the event loop or is no longer wanted. That works like
+ * a spent budget, but the call has no outcome: the VM's owner rolls it back.
+ *
  * If the system has no memory for a block, the command has no outcome. The VM never gets memory again (`exhausted`),
  * and its caller must stop the node, whatever the script did.
  */
@@ -20,6 +23,7 @@
 
 #include <lauxlib.h>
 #include <lua.h>
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -36,7 +40,8 @@ enum budget_stop {
     BUDGET_MEMORY,
     BUDGET_BLOCK,
     BUDGET_STATE,
-    BUDGET_EXHAUSTED
+    BUDGET_EXHAUSTED,
+    BUDGET_INTERRUPTED
 };
 
 struct budget {
@@ -55,15 +60,17 @@ struct budget {
     uint64_t steps_since_census;
     uint64_t steps_since_operands; /* The steps since the last census that has read the operands of an expression. */
     uint64_t steps_obscured;       /* The steps for which census_is_obscured has been true without a break. */
-    int64_t slice_left;            /* The steps until a sliced coroutine yields. */
-    bool sliced;
-    bool running;          /* A command has begun, and has not finished. */
-    bool in_script;        /* A client's script runs on its share of the steps. */
-    bool ticked_in_script; /* The last tick fell in Lua 5.1 code, not in a function of the app. */
-    bool compiling;        /* Lua's compiler runs, and its strings are not charged. */
-    uint64_t memory_used;  /* The bytes of all blocks of the VM, which differ between nodes. */
-    bool had_large_block;  /* Lua's stack may have become large since the last full collection. */
-    uint64_t collect_at;   /* From this memory_used on, a command begins with a full collection. */
+    uint64_t worked, work_max;     /* The call is interrupted after work_max steps, unless that is 0. */
+    uint64_t work_us_max;          /* With a work_max, it is also interrupted after so much time, unless this is 0. */
+    uint64_t work_began_us, clock_read_at; /* The first reading of the clock, and `worked` at the last one. */
+    const atomic_bool *interrupt;          /* The call is interrupted when another thread sets this. May be null. */
+    bool running;                          /* A command has begun, and has not finished. */
+    bool in_script;                        /* A client's script runs on its share of the steps. */
+    bool ticked_in_script;                 /* The last tick fell in Lua 5.1 code, not in a function of the app. */
+    bool compiling;                        /* Lua's compiler runs, and its strings are not charged. */
+    uint64_t memory_used;                  /* The bytes of all blocks of the VM, which differ between nodes. */
+    bool had_large_block;                  /* Lua's stack may have become large since the last full collection. */
+    uint64_t collect_at;                   /* From this memory_used on, a command begins with a full collection. */
     enum budget_stop stop;
     bool block_refused; /* The allocator has refused a string above block_max. */
     bool exhausted;     /* The system had no memory. This stays true. */
@@ -88,11 +95,11 @@ uint64_t budget_cpu_ns(void);                                               /* R
 void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); /* a lua_Alloc */
 /* Initializes the budget without limits, and returns a new Lua state that uses it. The caller closes the state. */
 lua_State *budget_new_state(struct budget *budget);
-void budget_begin(struct budget *budget); /* Begins a command, with the full budget. */
-/* Makes the running coroutine yield after about `steps`, as soon as Lua can. */
-void budget_slice(struct budget *budget, uint64_t steps);
-/* Any client can send a script that loops, and a whole budget may last longer than an election timeout. So a script
- * gets a fifth. Returns the steps that are withheld until its end. */
+void budget_begin(struct budget *budget);      /* Begins a command, with the full budget. */
+void budget_begin_work(struct budget *budget); /* Begins a call, which may have many commands, for work_max. */
+void budget_collect(struct budget *budget);    /* Frees what a large command has left. budget_begin does that, too. */
+/* Any client can send a script that loops, and all other commands wait for it. So a script gets a fifth of the
+ * budget. Returns the steps that are withheld until its end. */
 int64_t budget_begin_script(struct budget *budget);
 void budget_end_script(struct budget *budget, int64_t withheld);
 /* Ends a command whose outermost call has returned `status`: completes `stop`, and removes the hook. */
@@ -106,6 +113,10 @@ void budget_charge(lua_State *L, uint64_t steps);
 void budget_charge_bytes(lua_State *L, uint64_t bytes);
 /* Call it before `size` bytes are added to a text: charges them, and raises if the text would exceed block_max. */
 void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size);
+/* Call it before work in C that is charged later or never. It raises if so many steps would interrupt the call. */
+void budget_expect(lua_State *L, uint64_t steps);
+/* Returns the steps that a walk in C may take before it must call budget_expect. */
+uint64_t budget_steps_available(const struct budget *budget);
 /* Counts memory that the census cannot see, from now until the command ends. */
 void budget_retain(lua_State *L, uint64_t bytes);
 /* Makes a census if one is due, which reads the first `in_use` registers of the calling Lua function. Raises. */

@@ -76,6 +76,11 @@ struct budget *numbers_use(struct budget *budget)
     return previous;
 }
 
+void numbers_end_thread(void)
+{
+    mpfr_free_cache();
+}
+
 /* The whole program uses this function in place of the C library's. */
 __attribute__((visibility("default"))) double pow(double x, double y)
 {

@@ -30,5 +30,6 @@ struct budget *numbers_use(struct budget *budget);
 /* Ends the process with a message if Lua does not call the program's pow. An error would not do, because the app would
  * then fail on this node alone. */
 void numbers_verify(void);
+void numbers_end_thread(void); /* Frees the constants that this thread has computed. */
 
 #endif

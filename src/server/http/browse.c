@@ -97,10 +97,13 @@ static void send_page(struct web_connection *connection, const struct page *page
 enum error_code browse_state(struct web_connection *connection, struct slice asked, struct error *error)
 {
     struct server *server = connection->base.server;
+    if (host_machine_busy(server->host))
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "this node is running a long command, query or migration: try again");
     const struct state *state = fsm_state(server->fsm);
-    if (!server->app.loaded || state_is_open(state) || host_load(server->host).restoring ||
+    if (!server->app.loaded || host_load(server->host).restoring ||
         host_divergence(server->host)->consistency != HOST_CONSISTENT)
-        return error_set(error, ERROR_UNAVAILABLE, "this node is loading, migrating or repairing its state: try again");
+        return error_set(error, ERROR_UNAVAILABLE, "this node is loading or repairing its state: try again");
     struct page page = {.table = state_root(state), .limit = LIMIT};
     struct mp_reader reader = mp_reader_of(asked);
     uint32_t count = 0;

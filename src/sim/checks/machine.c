@@ -8,7 +8,25 @@
 #include "script/fsm/fsm.h"
 #include "state/readers.h"
 
+#define FOREGROUND_STEPS 1000 /* the fsm VM gets up to so many, so that its first attempts end at any place */
+
 /* ---- the watch ---- */
+
+/* While a call is in the background, the host asks the machine for nothing else. */
+static void check_alone(const struct sim_machine *machine, const char *what)
+{
+    if (machine->node->run) violate(machine->node->sim, machine->node, "long_alone", "%s during a long call", what);
+}
+
+static void watch_pace(void *context, struct machine_pace pace)
+{
+    struct sim_machine *machine = context;
+    check_alone(machine, "the pace is set");
+    machine->pace = pace;
+    pace.us_max = 0; /* real time must not decide a run */
+    if (pace.steps_max > 0) pace.steps_max = 1 + draw(machine->node->sim, STREAM_LONG_CALLS, FOREGROUND_STEPS);
+    if (machine->inner.pace) machine->inner.pace(machine->inner.context, pace);
+}
 
 static enum error_code watch_load(void *context, const struct machine_entry *entry, struct slice bundle,
                                   struct slice config, struct error *error)
@@ -19,8 +37,9 @@ static enum error_code watch_load(void *context, const struct machine_entry *ent
         violate(sim, machine->node, "init_once", "INIT a second time, at index %llu", (unsigned long long)entry->index);
     if (!slice_equal(bundle, buffer_slice(&sim->bundle)))
         violate(sim, machine->node, "init_bundle", "INIT carries other bytes than the nodes were started with");
+    if (long_calls_postpone(machine->node, entry, true)) return ERROR_TIMEOUT;
     enum error_code code = machine->inner.load(machine->inner.context, entry, bundle, config, error);
-    if (code == ERROR_INTERNAL) return code;
+    if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
     machine->loaded = code == ERROR_OK;
     machine->code = machine->loaded ? versions_find(sim, bundle) : 0;
     check_loaded(machine->node, entry, versions_find(sim, bundle), code, &(struct machine_versions){0},
@@ -28,25 +47,33 @@ static enum error_code watch_load(void *context, const struct machine_entry *ent
     return code;
 }
 
-/* Checks an upgrade that has ended: at once, or after its last slice. */
-static enum error_code upgraded(struct sim_machine *machine, enum error_code code, const struct error *error)
+/* An upgrade to another version of the app takes effect as a whole, or changes nothing. */
+static enum error_code watch_upgrade(void *context, const struct machine_entry *entry, struct slice bundle,
+                                     struct machine_versions *versions, struct error *error)
 {
+    struct sim_machine *machine = context;
     struct sim_node *node = machine->node;
     struct sim *sim = node->sim;
-    const struct sim_upgrade upgrade = machine->upgrade;
-    const struct machine_entry *entry = &upgrade.entry;
-    machine->upgrade.version = 0;
+    check_alone(machine, "a version is deployed");
+    if (!machine->loaded) violate(sim, node, "init_first", "a version of the app is deployed before INIT");
+    if (machine->staging) breach(sim, node, "deploy_waits", "a version is deployed while a backup is being received");
+    if (long_calls_postpone(node, entry, true)) return ERROR_TIMEOUT;
+    unsigned version = versions_find(sim, bundle);
+    uint64_t before = machine->inner.hash(machine->inner.context);
+    enum error_code code = machine->inner.upgrade(machine->inner.context, entry, bundle, versions, error);
     if (code == ERROR_INTERNAL) return code; /* no result: the host must stop the node */
     uint64_t after = machine->inner.hash(machine->inner.context);
-    if (code != ERROR_OK && upgrade.before != after)
-        violate(sim, node, "deploy_whole", "version %u is refused, and has changed the state", upgrade.version);
-    if (code == ERROR_OK) machine->code = upgrade.version;
+    if (code != ERROR_OK && before != after)
+        violate(sim, node, "deploy_whole", "version %u is refused, and has changed the state", version);
+    if (code == ERROR_TIMEOUT) return code;
+    if (code == ERROR_OK) machine->code = version;
+    if (machine->pace.interrupt) COVER(sim, long_deploys);
     if (node->disk.snapshots.taking) COVER(sim, deploys_in_snapshot);
-    TRACE(sim, node, "index %llu: version %u of the app over %u: %s", (unsigned long long)entry->index, upgrade.version,
+    TRACE(sim, node, "index %llu: version %u of the app over %u: %s", (unsigned long long)entry->index, version,
           machine->code, code == ERROR_OK ? "runs" : error->text);
     trace_event(sim, TRACE_DEPLOY, node->number, entry->index, after);
-    trace_mix(sim, (uint64_t)upgrade.version << 32 | code);
-    check_loaded(node, entry, upgrade.version, code, &upgrade.versions, after);
+    trace_mix(sim, (uint64_t)version << 32 | code);
+    check_loaded(node, entry, version, code, versions, after);
     if (code == ERROR_OK) check_deployed(node, entry, after);
     if (code != ERROR_OK && sim->options.next.size > 0 && !sim->options.manual)
         violate(sim, node, "deploy_accepted", "the app's next version is refused at index %llu: %s",
@@ -57,54 +84,10 @@ static enum error_code upgraded(struct sim_machine *machine, enum error_code cod
     return code;
 }
 
-/* An upgrade to another version of the app takes effect as a whole, or changes nothing. */
-static enum error_code watch_upgrade_begin(void *context, const struct machine_entry *entry, struct slice bundle,
-                                           struct machine_versions *versions, struct error *error)
-{
-    struct sim_machine *machine = context;
-    struct sim_node *node = machine->node;
-    struct sim *sim = node->sim;
-    if (!machine->loaded) violate(sim, node, "init_first", "a version of the app is deployed before INIT");
-    if (machine->staging) breach(sim, node, "deploy_waits", "a version is deployed while a backup is being received");
-    if (machine->upgrade.version != 0) violate(sim, node, "deploy_alone", "a version is deployed within another");
-    machine->upgrade = (struct sim_upgrade){.version = versions_find(sim, bundle), .entry = *entry};
-    machine->upgrade.before = machine->inner.hash(machine->inner.context);
-    enum error_code code = machine->inner.upgrade_begin(machine->inner.context, entry, bundle, versions, error);
-    machine->upgrade.versions = *versions;
-    return code == ERROR_OK ? code : upgraded(machine, code, error);
-}
-
-static enum error_code watch_upgrade_step(void *context, uint64_t work_max, bool *more, struct error *error)
-{
-    struct sim_machine *machine = context;
-    struct sim_node *node = machine->node;
-    enum error_code code = machine->inner.upgrade_step(machine->inner.context, work_max, more, error);
-    if (!*more) return upgraded(machine, code, error);
-    COVER(node->sim, deploys_sliced);
-    if (machine->inner.hash(machine->inner.context) != machine->upgrade.before)
-        violate(node->sim, node, "deploy_whole", "an unfinished upgrade is in the hash of the state");
-    return code;
-}
-
-static void watch_upgrade_end(void *context)
-{
-    struct sim_machine *machine = context;
-    machine->inner.upgrade_end(machine->inner.context);
-    machine->upgrade.version = 0;
-    if (machine->inner.hash(machine->inner.context) != machine->upgrade.before)
-        violate(machine->node->sim, machine->node, "deploy_whole", "an abandoned upgrade has changed the state");
-}
-
-/* During an upgrade the host asks the machine for nothing else. */
-static void check_alone(const struct sim_machine *machine, const char *what)
-{
-    if (machine->upgrade.version != 0)
-        violate(machine->node->sim, machine->node, "deploy_alone", "%s while a version is being deployed", what);
-}
-
 static void watch_configure(void *context, const struct settings *settings)
 {
     struct sim_machine *machine = context;
+    check_alone(machine, "settings are changed");
     machine->settings = *settings;
     if (machine->inner.configure) machine->inner.configure(machine->inner.context, settings);
 }
@@ -130,8 +113,10 @@ static enum error_code watch_apply(void *context, const struct machine_entry *en
     if (machine->due_ms <= entry->time_ms)
         violate(sim, machine->node, "timer_on_time", "a command is applied before a timer that is due");
     uint64_t had = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
+    if (long_calls_postpone(machine->node, entry, false)) return ERROR_TIMEOUT;
     enum error_code code = machine->inner.apply(machine->inner.context, entry, body, reply);
-    if (code == ERROR_INTERNAL) return code;
+    if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
+    if (machine->pace.interrupt) COVER(sim, long_commands);
     struct slice answer = slice_of(reply->data + before, reply->size - before);
     machine->reply_size = answer.size;
     machine->refused_busy = judge_is_busy(sim, &(struct reply){code, answer});
@@ -157,9 +142,12 @@ static enum error_code watch_query(void *context, struct slice body, struct buff
     if (!machine->loaded) violate(machine->node->sim, machine->node, "init_first", "a query is answered before INIT");
     uint64_t before = machine->inner.hash(machine->inner.context);
     uint64_t number = state_reading ? 0 : take_envelope(&body); /* a live query has none */
+    if (long_calls_postpone(machine->node, NULL, false)) return ERROR_TIMEOUT;
     enum error_code code = machine->inner.query(machine->inner.context, body, reply);
     if (machine->inner.hash(machine->inner.context) != before)
         violate(machine->node->sim, machine->node, "query_reads_only", "a query changed the state");
+    if (code == ERROR_TIMEOUT) return code;
+    if (machine->pace.interrupt) COVER(machine->node->sim, long_queries);
     struct slice answer = slice_of(reply->data + size, reply->size - size);
     if (!state_reading) clients_queried(machine->node, number, machine_reply_hash(code, answer));
     return code;
@@ -180,6 +168,7 @@ uint64_t machine_reply_hash(enum error_code code, struct slice body)
 static uint64_t watch_advance(void *context, uint64_t time_ms)
 {
     struct sim_machine *machine = context;
+    check_alone(machine, "the time advances");
     machine->clock_ms = time_ms;
     return machine->due_ms = machine->inner.advance(machine->inner.context, time_ms);
 }
@@ -190,8 +179,10 @@ static enum error_code watch_fire(void *context, const struct machine_entry *ent
     struct sim_machine *machine = context;
     struct sim_node *node = machine->node;
     check_alone(machine, "a timer fires");
+    if (long_calls_postpone(node, NULL, false)) return ERROR_TIMEOUT;
     enum error_code code = machine->inner.fire(machine->inner.context, entry, skip, timer, reply);
     machine->fired = entry->index;
+    if (code == ERROR_TIMEOUT) return code;
     TRACE(node->sim, node, "index %llu: timer %llu (0: an expiry) fires: %s", (unsigned long long)entry->index,
           (unsigned long long)timer->id, error_name(code));
     if (timer->due_ms > entry->time_ms)
@@ -208,6 +199,7 @@ static bool watch_saw_time(void *context)
 static struct machine_pending watch_pending(void *context)
 {
     struct sim_machine *machine = context;
+    check_alone(machine, "timers are counted");
     return machine->inner.pending(machine->inner.context);
 }
 
@@ -216,6 +208,7 @@ static struct machine_pending watch_pending(void *context)
 static uint64_t watch_snapshot_begin(void *context)
 {
     struct sim_machine *machine = context;
+    check_alone(machine, "a snapshot begins");
     uint64_t hash = machine->inner.hash(machine->inner.context);
     if (machine->inner.snapshot_begin(machine->inner.context) != hash)
         violate(machine->node->sim, machine->node, "state_agrees", "begins a snapshot of another state than it has");
@@ -240,6 +233,7 @@ static bool watch_snapshot_step(void *context, size_t work_max, struct buffer *o
 static void watch_snapshot_end(void *context)
 {
     struct sim_machine *machine = context;
+    check_alone(machine, "a snapshot ends");
     machine->inner.snapshot_end(machine->inner.context);
 }
 
@@ -248,7 +242,7 @@ static enum error_code watch_restore_begin(void *context, const struct machine_e
 {
     struct sim_machine *machine = context;
     machine->fired = 0;
-    machine->upgrade.version = 0;
+    check_alone(machine, "a snapshot is restored");
     machine->loaded = false;
     machine->staging = false;
     machine->code = versions_find(machine->node->sim, bundle);
@@ -286,17 +280,20 @@ static enum error_code watch_restore_finish(void *context, const struct machine_
 static uint64_t watch_hash(void *context)
 {
     struct sim_machine *machine = context;
+    check_alone(machine, "the hash is read");
     return machine->inner.hash(machine->inner.context) ^ machine->skew;
 }
 
 static uint64_t watch_bytes(void *context)
 {
     struct sim_machine *machine = context;
+    check_alone(machine, "the size is read");
     return machine->inner.bytes(machine->inner.context);
 }
 
 static const struct state *watch_state(void *context)
 {
+    check_alone(context, "the state is read");
     return fsm_state(((struct sim_machine *)context)->fsm);
 }
 
@@ -314,9 +311,8 @@ void machine_begin(struct sim_machine *machine, struct sim_node *node, struct ma
         .configure = watch_configure,
         .load = watch_load,
         .apply = watch_apply,
-        .upgrade_begin = watch_upgrade_begin,
-        .upgrade_step = watch_upgrade_step,
-        .upgrade_end = watch_upgrade_end,
+        .upgrade = watch_upgrade,
+        .pace = watch_pace,
         .query = watch_query,
         .hash = watch_hash,
         .bytes = machine->inner.bytes ? watch_bytes : NULL,

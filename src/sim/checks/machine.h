@@ -7,22 +7,14 @@
 #include "raft/types.h"
 #include "sim/moment.h"
 
-/* A version of the app that is being deployed. */
-struct sim_upgrade {
-    unsigned version; /* of versions_add; 0: none */
-    struct machine_entry entry;
-    struct machine_versions versions;
-    uint64_t before; /* the hash of the state before it */
-};
-
 struct sim_machine {
     struct sim_node *node;
     struct machine inner; /* the fsm VM, or the extension's machine */
     struct fsm *fsm;      /* null with the extension's machine */
     bool loaded;
-    unsigned code; /* the version of the app that it runs (versions_add); 0: none */
-    bool staging;  /* a backup is being received */
-    struct sim_upgrade upgrade;
+    unsigned code;             /* the version of the app that it runs (versions_add); 0: none */
+    bool staging;              /* a backup is being received */
+    struct machine_pace pace;  /* as the host has set it */
     raft_index applied;        /* the last index that this process has applied or restored */
     uint64_t time_ms;          /* the time stamp of that entry */
     size_t reply_size;         /* of the last command */

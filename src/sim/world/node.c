@@ -352,6 +352,8 @@ void node_on_start(struct sim *sim, struct sim_event *event)
     struct host_ports ports = node_ports;
     ports.context = node;
     if (sim->plan.policy != SIM_POLICY_NONE) ports.policy = policy_note;
+    if (sim->plan.long_calls > 0) ports.background = long_calls_start;
+    ports.background_wait = long_calls_wait;
     struct machine machine;
     machine_begin(&node->machine, node, &machine);
     if (sim->extension) sim->extension->boot(node, &options, &ports, &machine);

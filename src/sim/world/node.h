@@ -36,6 +36,10 @@ struct sim_node {
     int64_t wall_offset_ms;
     uint64_t timer_generation, timer_at_us; /* on its own clock; 0: no timer is set */
     bool turn_scheduled;
+    void (*run)(void *job); /* the call in the background; null: none */
+    void *job;
+    uint64_t job_number, job_ends_us;
+    bool abandons; /* the host waits for that call */
     struct sim_machine machine;
     unsigned app; /* the version that its host reports (versions_add); 0: none */
     struct sim_disk disk;
@@ -70,6 +74,13 @@ struct sim_node *node_leading(struct sim *sim);                        /* the le
 /* Draws one of the nodes that `suits` accepts. If there is none, returns null and draws nothing. */
 struct sim_node *node_draw(struct sim *sim, enum sim_stream stream, bool (*suits)(const struct sim_node *node));
 struct raft_status node_status(const struct sim_node *node); /* the node must be up and initialized */
+
+/* ---- long_calls.c ---- */
+
+/* Returns whether a call of the machine returns TIMEOUT without being made. `entry` is null for a query. */
+bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entry, bool deploys);
+void long_calls_start(void *context, void (*run)(void *job), void *job); /* host_ports.background */
+void long_calls_wait(void *context);                                     /* host_ports.background_wait */
 
 /* ---- network.c ---- */
 

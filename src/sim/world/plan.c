@@ -17,6 +17,7 @@
 #define SLUGGISH       150 /* permille of the seeds: one disk is much slower than the others */
 #define DEPLOYING      250 /* permille of the seeds: somebody deploys other versions of the app */
 #define SETTING_CLOCKS 250 /* permille of the seeds: somebody sets wall clocks to another day or year */
+#define LONG_CALLS     250 /* permille of the seeds: some commands and queries take long */
 #define MIXED          300 /* permille of the seeds: nodes' own settings differ, and change with each restart */
 
 static const struct {
@@ -90,6 +91,7 @@ static void calm_down(struct sim_plan *plan, uint32_t calm)
     if (CALM(deploys)) plan->deploys_us = 0;
     if (CALM(limits)) calm_limits(plan);
     if (CALM(clocks)) plan->clocks_us = 0;
+    if (CALM(long_calls)) plan->long_calls = 0;
 #undef CALM
 }
 
@@ -245,6 +247,14 @@ static void draw_clocks(struct sim *sim)
     plan->clocks_of_few = chance(sim, STREAM_CLOCKS, 500) && plan->founders > 2;
 }
 
+/* An app's own workload has long calls only on request, because its pace matters to the app. */
+static void draw_long_calls(struct sim *sim)
+{
+    const struct sim_options *options = &sim->options;
+    bool some = chance(sim, STREAM_LONG_CALLS, LONG_CALLS) && !options->manual && !options->workload;
+    if (some || options->long_calls) sim->plan.long_calls = (unsigned)DRAW_ONE(sim, STREAM_LONG_CALLS, 5, 20, 100);
+}
+
 void plan_draw(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
@@ -275,6 +285,7 @@ void plan_draw(struct sim *sim)
     draw_sluggish(sim);
     draw_clocks(sim);
     links_draw(sim);
+    draw_long_calls(sim);
     calm_down(plan, sim->options.trim.calm);
     plan->settings.state_bytes_max = sim->options.state_bytes_max;
     plan->settings.compare_states = 0; /* the checks compare all states; the extension turns this on to test it */

@@ -33,7 +33,8 @@
     X(SETTINGS, settings_on_event, false)   /* an operator changes settings */ \
     X(POLICY, policy_on_decided, true)      /* a membership policy answers */ \
     X(DEPLOY, deploys_on_event, false)      /* an app's next version is deployed */ \
-    X(CLOCKS, clocks_on_jump, false)        /* somebody sets wall clocks */
+    X(CLOCKS, clocks_on_jump, false)        /* somebody sets wall clocks */ \
+    X(LONG_CALL, long_calls_on_event, true) /* a call in the background goes on, or ends */
 /* clang-format on */
 
 enum sim_event_kind {
@@ -79,6 +80,7 @@ enum sim_stream {
     STREAM_DIVERGENCE,
     STREAM_BLACKOUTS,
     STREAM_LINKS,
+    STREAM_LONG_CALLS,
     STREAMS
 };
 
@@ -160,6 +162,7 @@ struct sim_plan {
     uint64_t turn_max_us;      /* from a completion to the end of the turn; 0: at once */
     uint64_t reading_clock_us; /* how long reading the clock may take, so that time slices end */
     uint64_t apply_slice_us;
+    unsigned long_calls; /* permille of the calls of the machine; 0: nodes have no thread for them */
     unsigned clock_drift_ppm;
     uint64_t restart_max_us;
     /* clients */

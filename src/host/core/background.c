@@ -1,0 +1,80 @@
+/*
+ * Long calls of the machine. The event loop must send heartbeats, votes and acknowledgements whatever a script does. So
+ * a call may take only FOREGROUND_STEPS there. If it needs more, the machine rolls it back, and the host repeats it on
+ * another thread (ports.background). Short calls pay nothing for this, and a long one repeats a few milliseconds.
+ *
+ * Meanwhile the machine is busy: nothing is applied, no query runs, and snapshots and audits pause. The status shows
+ * the machine as it was before the call.
+ */
+#include "host/core/core.h"
+
+#include <assert.h>
+
+#define FOREGROUND_STEPS 250000 /* from 1 ms of plain Lua to 10 ms of writes to the state */
+#define FOREGROUND_US    20000  /* for steps that take much longer, as with keys that collide in a table */
+
+static void set_pace(struct host *host, struct machine_pace pace)
+{
+    if (host->machine.pace != NULL && host->ports.background != NULL) host->machine.pace(host->machine.context, pace);
+}
+
+void background_init(struct host *host)
+{
+    set_pace(host, (struct machine_pace){.steps_max = FOREGROUND_STEPS, .us_max = FOREGROUND_US});
+}
+
+static void run(void *job)
+{
+    struct host *host = job;
+    host->background.code = host->background.call->run(host);
+}
+
+void background_start(struct host *host, const struct machine_call *call, struct machine_figures figures)
+{
+    struct background *background = &host->background;
+    assert(!machine_busy(host) && host->ports.background != NULL);
+    background->call = call;
+    background->figures = figures;
+    background->began_us = host_now(host);
+    atomic_store(&background->interrupt, false);
+    host->counters.long_calls++;
+    set_pace(host, (struct machine_pace){.interrupt = &background->interrupt});
+    host->ports.background(host->ports.context, run, host);
+}
+
+void background_done(struct host *host)
+{
+    struct background *background = &host->background;
+    const struct machine_call *call = background->call;
+    assert(call != NULL);
+    background->call = NULL;
+    background_init(host);
+    if (background->ends_snapshot) machine_end_snapshot(host);
+    host_now(host);
+    call->ended(host, background->code);
+}
+
+void background_interrupt(struct host *host)
+{
+    atomic_store(&host->background.interrupt, true);
+}
+
+void background_abandon(struct host *host)
+{
+    if (!machine_busy(host)) return;
+    background_interrupt(host);
+    host->ports.background_wait(host->ports.context);
+    if (host->background.code != ERROR_INTERNAL) host->background.code = ERROR_TIMEOUT;
+    background_done(host);
+}
+
+void machine_end_snapshot(struct host *host)
+{
+    host->background.ends_snapshot = machine_busy(host);
+    if (!machine_busy(host)) host->machine.snapshot_end(host->machine.context);
+}
+
+bool host_machine_busy(const struct host *host)
+{
+    return machine_busy(host);
+}

@@ -1,0 +1,109 @@
+/*
+ * Shares the machine between long calls (core/background.c) and all other work.
+ *
+ * Queries that are too long for the foreground queue here, and run one at a time; plain and live ones take turns. A
+ * query is interrupted when its request has ended, by its timeout or because it was cancelled.
+ *
+ * If other work has waited for a long query, the next one waits until the entries that were committed by then are
+ * applied, and for a quarter of that query's duration. After a long entry, the next entry waits for at most as long,
+ * while queries or a snapshot have work.
+ */
+#include "host/requests/requests.h"
+
+/* ---- plain queries ---- */
+
+void long_queue(struct host *host, struct waiter *waiter, uint64_t min_ms)
+{
+    waiter->live_min_ms = min_ms;
+    waiter_move(&host->waiters, waiter, WAITER_LONG);
+    waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
+}
+
+static enum error_code run_query(struct host *host)
+{
+    return host->machine.query(host->machine.context, host->requests->long_queries.body.bytes, &host->apply->reply);
+}
+
+static void query_ended(struct host *host, enum error_code code)
+{
+    struct waiter *waiter = host->waiters.lists[WAITER_RUNNING].first;
+    blob_unref(host->requests->long_queries.body.blob);
+    if (code == ERROR_INTERNAL)
+        machine_failed(host, host->apply->applied);
+    else if (waiter != NULL && (code == ERROR_TIMEOUT || !state_trusted(host)))
+        arrive_again(host, waiter);
+    else if (waiter != NULL)
+        reads_answer(host, waiter, code, waiter->live_min_ms);
+    long_query_ended(host);
+}
+
+/* The state may have changed while the query has waited, so it is admitted again. */
+static bool start_plain(struct host *host)
+{
+    static const struct machine_call call = {.query = true, .run = run_query, .ended = query_ended};
+    struct waiter *waiter;
+    do waiter = host->waiters.lists[WAITER_LONG].first;
+    while (waiter != NULL && !reads_admit(host, waiter, waiter->live_min_ms));
+    if (waiter == NULL) return false;
+    waiter_move(&host->waiters, waiter, WAITER_RUNNING);
+    host->requests->long_queries.body = waiter->body;
+    blob_ref(waiter->body.blob);
+    buffer_clear(&host->apply->reply);
+    background_start(host, &call, machine_figures(host));
+    return true;
+}
+
+/* ---- taking turns ---- */
+
+static bool snapshot_has_work(const struct host *host)
+{
+    return host->snapshots->stage == SNAPSHOT_WRITING;
+}
+
+void long_query_ended(struct host *host)
+{
+    struct long_queries *queries = &host->requests->long_queries;
+    const struct waiter_list *lists = host->waiters.lists;
+    bool others = host->apply->applied < host->apply->committed || host->requests->reads.first != NULL ||
+                  lists[WAITER_STALE].count > 0 || snapshot_has_work(host);
+    queries->floor = host->apply->committed;
+    queries->rest_until_us = others ? host->now_us + (host->now_us - host->background.began_us) / REST_DIVISOR : 0;
+}
+
+static bool query_waits(const struct host *host)
+{
+    return host->waiters.lists[WAITER_LONG].count > 0 || live_long_waits(host);
+}
+
+static void start_query(struct host *host)
+{
+    struct long_queries *queries = &host->requests->long_queries;
+    bool applies = !host->skips->halted && host->apply->applied < host->divergence->apply_limit;
+    if (host->now_us < queries->rest_until_us || (applies && host->apply->applied < queries->floor)) return;
+    bool live = queries->live_next && live_start_long(host);
+    if (!live && !start_plain(host)) live = live_start_long(host);
+    queries->live_next = !live;
+}
+
+static bool is_wanted(const struct host *host)
+{
+    if (deploying(host)) return !skip_due(host, host->apply->entry.index);
+    return applying_long(host) || host->waiters.lists[WAITER_RUNNING].count > 0 || live_long_wanted(host);
+}
+
+bool long_turn(struct host *host, bool more)
+{
+    struct apply *apply = host->apply;
+    if (machine_busy(host) && !is_wanted(host)) background_interrupt(host);
+    if (query_waits(host) && reads_may_run(host) && host->stop.stage < STOP_DRAINING) start_query(host);
+    if (apply->rest_until_us == 0) return false;
+    if (host->now_us < apply->rest_until_us && (more || snapshot_has_work(host))) return false;
+    apply->rest_until_us = 0;
+    return true;
+}
+
+uint64_t long_wakes_us(const struct host *host)
+{
+    uint64_t query_us = host->requests->long_queries.rest_until_us;
+    return sooner(host->apply->rest_until_us, query_us > host->now_us && query_waits(host) ? query_us : 0);
+}

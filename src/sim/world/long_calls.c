@@ -1,0 +1,88 @@
+/*
+ * Slow commands and queries, and the thread on which a node runs them (host_ports.background).
+ *
+ * A call is slow by chance, or because the fsm VM has used up the few steps that it gets in the foreground here. It
+ * then takes up to several election timeouts of virtual time, and is really made at their end. The same entry is slow
+ * on some nodes and not on others, so a first attempt that left a trace would make their states differ.
+ */
+#include "sim/internal.h"
+
+#include "base/hash.h"
+
+#define POLLS_PER_TIMEOUT 8 /* how often a call looks whether it is interrupted */
+
+static uint64_t draw_duration_us(struct sim *sim)
+{
+    uint64_t election_us = sim->plan.election_us;
+    if (sim->phase != PHASE_SAFETY) return 1; /* the later phases have deadlines */
+    return 1 + draw(sim, STREAM_LONG_CALLS, DRAW_ONE(sim, STREAM_LONG_CALLS, 1, 1, 1, 10, 30, 80) * election_us / 10);
+}
+
+/* A slow command is slow on all nodes, and so is every second deploy. A host that does not set the pace makes the call
+ * on its event loop, which then stands still. */
+bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entry, bool deploys)
+{
+    struct sim *sim = node->sim;
+    const struct machine_pace *pace = &node->machine.pace;
+    if (node->abandons) return true;
+    if (pace->interrupt) return atomic_load(pace->interrupt) && chance(sim, STREAM_LONG_CALLS, 900);
+    if (sim->plan.long_calls == 0 || sim->phase != PHASE_SAFETY) return false;
+    unsigned permille = deploys ? 500 : sim->plan.long_calls;
+    bool slow =
+        entry ? hash_pair(entry->index, sim->options.seed) % 1000 < permille : chance(sim, STREAM_LONG_CALLS, permille);
+    if (slow && pace->steps_max == 0) node->paused_until_us = sim->world.now_us + draw_duration_us(sim);
+    return slow && pace->steps_max > 0;
+}
+
+static void schedule(struct sim_node *node)
+{
+    uint64_t left_us = node->job_ends_us - node->sim->world.now_us;
+    uint64_t poll_us = node->sim->plan.election_us / POLLS_PER_TIMEOUT;
+    world_push_to(node, left_us < poll_us ? left_us : poll_us, EVENT_LONG_CALL, node->job_number);
+}
+
+void long_calls_start(void *context, void (*run)(void *job), void *job)
+{
+    struct sim_node *node = context;
+    node->run = run;
+    node->job = job;
+    node->job_number++;
+    node->job_ends_us = node->sim->world.now_us + draw_duration_us(node->sim);
+    TRACE(node->sim, node, "begins a long call");
+    schedule(node);
+}
+
+static void run_job(struct sim_node *node)
+{
+    void (*run)(void *job) = node->run;
+    node->run = NULL;
+    node->job_number++;
+    run(node->job);
+}
+
+/* The host has given up the call, so the checks must not see it complete. */
+void long_calls_wait(void *context)
+{
+    struct sim_node *node = context;
+    COVER(node->sim, long_abandoned);
+    node->abandons = true;
+    run_job(node);
+    node->abandons = false;
+}
+
+void long_calls_on_event(struct sim *sim, struct sim_event *event)
+{
+    struct sim_node *node = &sim->nodes[event->node];
+    if (event->number != node->job_number) return;
+    bool interrupted = atomic_load(node->machine.pace.interrupt);
+    if (!interrupted && sim->world.now_us < node->job_ends_us && sim->phase == PHASE_SAFETY) {
+        schedule(node);
+        return;
+    }
+    if (interrupted) COVER(sim, long_interrupted);
+    TRACE(sim, node, "ends a long call%s", interrupted ? ", which was interrupted" : "");
+    node_enter(node);
+    run_job(node);
+    host_background_done(node->host);
+    node_leave(node);
+}
