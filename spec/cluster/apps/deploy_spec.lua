@@ -143,7 +143,7 @@ describe("another version of the app, in a cluster of three", function()
 
         text = expect.exit(0, deploy(v2, "-y"))
         assert.matches("version   1 %-> 2\n", text)
-        assert.matches("deployed at index %d+: version 1 %-> 2 %(app %x+%)\n$", text)
+        assert.matches("deployed at index %d+: version 1 %-> 2 %(app %x+%)\nnot confirmed by " .. dead, text)
         for _, name in ipairs(alive) do
           cluster.eventually(name .. " has the new routes", function()
             return c:http(name, "GET", "/new").body == "new" and c:http(name, "GET", "/old").status == 404
@@ -252,7 +252,7 @@ describe("another version of the app, in a cluster of three", function()
       end,
     }
     assert.equal(0, code, text)
-    assert.matches("deployed at index %d+: .+ %(app %x+%)\n$", text)
+    assert.matches("deployed at index %d+: .+ %(app %x+%)\n", text)
     agree(c, alive)
     assert.matches('"from":1', c:http(alive[1], "GET", "/v1/query/migration").body)
     cluster.remove(apps)
