@@ -68,6 +68,20 @@ describe("bytes that keep arriving", function()
   end)
 end)
 
+describe("a leader with a slow link", function()
+  it("confirms reads by a second heartbeat, which may overtake the entries under way", function()
+    local c = scenes.led()
+    c.a:propose "large"
+    trickle(c, "a", { "b", "c" }, HEARTBEAT)
+    c.a:read(1)
+    c:drop(function(message) return message.prev_index == 2 end) -- the ordinary heartbeats follow the entry
+    c:deliver()
+    c:deliver()
+    assert.equal(1, c.a.reads[1])
+    assert.same({ "replicate", 1 }, { c.a:status().peers.b.progress, c.a:status().peers.b.in_flight })
+  end)
+end)
+
 describe("a large probe on a slow link", function()
   it("is sent once, although the heartbeats behind it are answered before it is durable", function()
     local c = scenes.led()

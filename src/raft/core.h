@@ -220,6 +220,7 @@ struct raft {
     uint64_t heard_us;            /* the leader's last message or sign of life, while `leader` is another server */
     uint64_t waiting_since_us;    /* the election timeout runs from here */
     uint64_t election_timeout_us; /* drawn at random for each wait */
+    uint64_t slow_until_us;       /* a link counts as slow until then (slow_link.c) */
     uint64_t ask_again_us;        /* (pre-)candidate: repeats its requests then */
 
     /* volatile on leaders; nextIndex[] and matchIndex[] are in peers */
@@ -339,6 +340,8 @@ bool raft_willing(const struct raft *raft, const struct raft_peer *peer); /* it 
 /* ---- slow_link.c ---- */
 raft_event_handler raft_arriving;
 raft_message_handler raft_receive_receiving;
+bool raft_is_urgent(const struct raft *raft, enum raft_message_type type); /* such a message should overtake data now */
+void raft_send_urgent_heartbeat(struct raft *raft, const struct raft_peer *peer); /* only while a link is slow */
 
 /* ---- snapshot.c ---- */
 raft_event_handler raft_snapshot_taken;

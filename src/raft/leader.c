@@ -258,6 +258,7 @@ void raft_replicate(struct raft *raft)
         if (only_snapshot_helps || peer->progress == RAFT_SNAPSHOT) raft_send_snapshot(raft, peer);
         send_entries(raft, peer, last);
         if (peer->send_heartbeat) send_append(raft, peer, NULL, 0);
+        if (peer->send_heartbeat) raft_send_urgent_heartbeat(raft, peer);
         peer->send_heartbeat = false;
     }
 }

@@ -358,7 +358,8 @@ void raft_send(struct raft *raft, const struct raft_message *message)
 
 struct raft_message raft_message_to(const struct raft *raft, enum raft_message_type type, const struct raft_id *to)
 {
-    return (struct raft_message){.type = type, .from = raft->id, .to = *to, .term = raft->hard_state.term};
+    return (struct raft_message){
+        .type = type, .from = raft->id, .to = *to, .term = raft->hard_state.term, .urgent = raft_is_urgent(raft, type)};
 }
 
 const struct raft_entry *raft_arena_entries(struct raft_arena *arena, const struct raft_entry *entries, size_t count)

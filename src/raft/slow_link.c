@@ -9,6 +9,9 @@
  * A sign of life only delays elections, which is always safe. It acknowledges no entry, confirms no read and extends no
  * lease. It counts for a limited time after the last complete message, so that a leader whose link has almost failed
  * is still replaced.
+ *
+ * Reads and leases need real heartbeats and answers. So for an election timeout after a sign of life these are marked
+ * as urgent, and the transport lets them overtake the data.
  */
 #include "raft/core.h"
 
@@ -39,7 +42,9 @@ static bool leader_lives(struct raft *raft, const struct raft_id *id)
 /* Returns whether the sign of life counts: it is from this server's leader, or from one of its followers. */
 static bool note_sign_of_life(struct raft *raft, const struct raft_id *id)
 {
-    return raft->role == RAFT_LEADER ? follower_lives(raft, id) : leader_lives(raft, id);
+    bool counts = raft->role == RAFT_LEADER ? follower_lives(raft, id) : leader_lives(raft, id);
+    if (counts) raft->slow_until_us = raft->now_us + raft->settings.election_timeout_us;
+    return counts;
 }
 
 enum error_code raft_arriving(struct raft *raft, const struct raft_event *event)
@@ -54,4 +59,29 @@ enum error_code raft_receive_receiving(struct raft *raft, const struct raft_mess
 {
     if (message->term == raft->hard_state.term) note_sign_of_life(raft, &message->from);
     return ERROR_OK;
+}
+
+/* ---- messages that overtake data ---- */
+
+bool raft_is_urgent(const struct raft *raft, enum raft_message_type type)
+{
+    if (raft->now_us >= raft->slow_until_us) return false;
+    return type == RAFT_APPEND_RESULT || type == RAFT_READ_INDEX || type == RAFT_READ_INDEX_RESULT;
+}
+
+/* An ordinary heartbeat follows all entries that were sent, to reveal a lost append. If it overtook them, it would be
+ * refused, and they would be sent again. So the leader sends a second one, which follows what is acknowledged. */
+void raft_send_urgent_heartbeat(struct raft *raft, const struct raft_peer *peer)
+{
+    if (raft->now_us >= raft->slow_until_us) return;
+    if (peer->progress != RAFT_REPLICATE || peer->match < raft->log.base.index) return;
+    struct raft_message message = raft_message_to(raft, RAFT_APPEND, &peer->id);
+    message.urgent = true;
+    message.append = (struct raft_append){
+        .prev_index = peer->match,
+        .prev_term = raft_log_term_at(&raft->log, peer->match),
+        .commit = raft_min(peer->match, raft->commit_index),
+        .round = raft->reads.round,
+    };
+    raft_send(raft, &message);
 }

@@ -329,6 +329,7 @@ struct raft_message {
     enum raft_message_type type;
     struct raft_id from, to;
     raft_term term;
+    bool urgent; /* for the transport, and not sent: the message should overtake earlier ones (slow_link.c) */
     union {
         struct raft_request_vote request_vote;
         struct raft_vote vote;

@@ -7,7 +7,7 @@ local VALUE = ("x"):rep(1000000)
 
 -- Relays the connections to `port`. The relay has its own `port`, and counts the `bytes` that it has passed on.
 local function relay_to(port, claims)
-  local relay, handles = { port = cluster.free_port(claims), bytes = 0 }, {}
+  local relay, handles = { port = cluster.free_port(claims), bytes = 0, bytes_per_tick = BYTES_PER_TICK }, {}
   local function keep(handle)
     handles[#handles + 1] = handle
     return handle
@@ -21,7 +21,7 @@ local function relay_to(port, claims)
       if bytes then near:write(bytes) else near:shutdown() end
     end)
     timer:start(0, TICK_MS, function()
-      local part = queue:sub(at, at + BYTES_PER_TICK - 1)
+      local part = queue:sub(at, at + relay.bytes_per_tick - 1)
       at, relay.bytes = at + #part, relay.bytes + #part
       if #part > 0 then far:write(part) end
     end)
@@ -42,7 +42,7 @@ local function relay_to(port, claims)
 end
 
 describe("on links of 4 Mbit/s #extra", function()
-  cluster.it("a large command or reply causes no election, and crosses each link once", function()
+  cluster.it("a large command or reply causes no election, crosses each link once, and holds up no read", function()
     local c <close> = cluster.new { flags = { "--request-timeout-ms=50000" } }
     local r1 <close> = relay_to(c.nodes.n1.port, c.claims)
     local r2 <close> = relay_to(c.nodes.n2.port, c.claims)
@@ -68,5 +68,19 @@ describe("on links of 4 Mbit/s #extra", function()
     assert.same(before, terms())
     local function megabytes(name) return relays[name].bytes // #VALUE end
     assert.same({ 1, 2, 1 }, { megabytes(leader), megabytes(follower), megabytes(other) })
+
+    -- The relays slow to a trickle halfway through the next command. A read needs a round of heartbeats.
+    local limit = relays[other].bytes + #VALUE // 2
+    cluster.all {
+      function() assert.equal(200, c:http(leader, "PUT", "/kv/b", VALUE).status) end,
+      function()
+        cluster.eventually("half of the command has passed", function() return relays[other].bytes > limit end)
+        for _, relay in pairs(relays) do relay.bytes_per_tick = 10 end
+        local answer = c:http(leader, "GET", "/kv/b")
+        for _, relay in pairs(relays) do relay.bytes_per_tick = BYTES_PER_TICK end
+        assert.equal(404, answer.status)
+      end,
+    }
+    assert.same(before, terms())
   end)
 end)

@@ -6,8 +6,9 @@
 
 #include <string.h>
 
-#define UNIDENTIFIED_MAX 16   /* connections without a hello */
-#define LARGE_BYTES      1024 /* of a request or a reply */
+#define UNIDENTIFIED_MAX 16    /* connections without a hello */
+#define URGENT_BYTES_MAX 65536 /* unsent urgent messages to one node */
+#define LARGE_BYTES      1024  /* of a request or a reply */
 
 struct incoming {
     struct node *node;
@@ -85,6 +86,21 @@ static bool hello_received(struct incoming *incoming, const struct hello *hello)
     return true;
 }
 
+bool peers_receive(struct node *node, const struct identity *from, const struct wire_frame *frame, struct error *error)
+{
+    if (!wire_is_message(frame->type)) {
+        error_set(error, ERROR_BAD_REQUEST, "it may not send %s here", wire_type_name(frame->type));
+        return false;
+    }
+    const struct raft_message *message = &frame->message;
+    if (strcmp(message->from.text, from->id) != 0 || strcmp(message->to.text, node->options->id) != 0) {
+        error_set(error, ERROR_BAD_REQUEST, "its message is from %s to %s", message->from.text, message->to.text);
+        return false;
+    }
+    host_receive(node->host, from, message);
+    return true;
+}
+
 static bool is_large(const struct wire_frame *frame)
 {
     if (frame->type == WIRE_FORWARD) return frame->forward.request.body.size >= LARGE_BYTES;
@@ -119,18 +135,7 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
     case WIRE_SUBSCRIPTIONS_ACK: server_peer_frame(incoming->node->server, &incoming->id, frame); return true;
     default: break;
     }
-    if (!wire_is_message(frame->type)) {
-        error_set(error, ERROR_BAD_REQUEST, "it may not send %s here", wire_type_name(frame->type));
-        return false;
-    }
-    const struct raft_message *message = &frame->message;
-    if (strcmp(message->from.text, incoming->from.id) != 0 ||
-        strcmp(message->to.text, incoming->node->options->id) != 0) {
-        error_set(error, ERROR_BAD_REQUEST, "its message is from %s to %s", message->from.text, message->to.text);
-        return false;
-    }
-    host_receive(host, &incoming->from, message);
-    return true;
+    return peers_receive(incoming->node, &incoming->from, frame, error);
 }
 
 /* On a slow link, one read after the other ends within a frame. With TLS it may also end after a large frame, because
@@ -212,6 +217,15 @@ bool incoming_from(const struct node *node, const struct raft_id *id)
         if (at->accepted && strcmp(at->from.id, id->text) == 0) return true;
     }
     return false;
+}
+
+bool incoming_send(struct node *node, const struct raft_id *id, const struct wire_frame *frame)
+{
+    struct incoming *at = LIST_FIRST(&node->peers->incoming);
+    while (at != NULL && !(at->accepted && raft_id_equal(&at->id, id))) at = LIST_NEXT(at, link);
+    if (at == NULL || net_stream_queued(at->stream) > URGENT_BYTES_MAX) return false;
+    wire_encode(frame, net_stream_output(at->stream));
+    return true;
 }
 
 void incoming_close_all(struct node *node)

@@ -1,7 +1,7 @@
 /*
  * The other nodes. Each pair of nodes has two connections: each node sends its messages on the one it opened;
- * only hellos go both ways. So every connection has one writer, and losing it means one thing: messages to that
- * node may be lost.
+ * only hellos and urgent messages go the other way. So losing it means one thing: messages to that node may be lost.
+ * An urgent message is small, and Raft soon sends a newer one.
  *
  * A connection begins with WIRE_MAGIC and a HELLO from the node that opened it, answered with the same or with
  * HELLO_REFUSED. Nothing else is sent before the answer is accepted: Raft sends again. incoming.c has the other
@@ -65,6 +65,7 @@ bool peers_connected(void *context, const struct raft_id *id)
 void peers_send(void *node, const struct raft_message *message)
 {
     const struct wire_frame frame = {(enum wire_type)message->type, .message = *message};
+    if (message->urgent && incoming_send(node, &message->to, &frame)) return;
     (void)peers_send_frame(node, &message->to, &frame);
 }
 
@@ -241,6 +242,7 @@ static void hello_received(struct outgoing *peer, const struct hello *hello)
     bool first = !peer->ready;
     if (first) log_write(LOG_LEVEL_INFO, "net", "connected to %s at %s", peer->id.text, peer->address);
     peer->ready = true;
+    peer->from = hello->identity;
     peer->failed_before = false;
     net_peer_confirm(peer->connection);
     if (peer->previous != NULL) replace_previous(peer);
@@ -262,7 +264,8 @@ static void refused(struct outgoing *peer, const struct wire_frame *frame)
 
 static bool frame_received(void *context, const struct wire_frame *frame, struct error *error)
 {
-    (void)error;
+    struct outgoing *peer = context;
+    if (peer->ready && wire_is_message(frame->type)) return peers_receive(peer->node, &peer->from, frame, error);
     if (frame->type == WIRE_HELLO)
         hello_received(context, &frame->hello);
     else if (frame->type == WIRE_HELLO_REFUSED)

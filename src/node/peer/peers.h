@@ -16,6 +16,7 @@ struct outgoing {
     bool hint;                   /* only an address is known, not which node is there */
     struct net_peer *connection; /* null: the hint has led to a node that is already connected */
     struct net_stream *stream;   /* null: not connected */
+    struct identity from;        /* of its last accepted hello */
     bool magic_seen;
     bool ready; /* its hello was accepted: messages may be sent */
     bool failed_before;
@@ -43,6 +44,10 @@ void peers_write_hello(struct node *node, struct buffer *out);
 void peers_retry_now(struct node *node, const struct hello *hello); /* its sender is up, so skip the backoff */
 
 bool incoming_from(const struct node *node, const struct raft_id *id); /* has that node a connection to this one? */
+/* Sends a frame on the connection that node `id` has opened. False: there is none, or that node does not read it. */
+bool incoming_send(struct node *node, const struct raft_id *id, const struct wire_frame *frame);
+/* Passes a Raft message to the host. False: the frame is none, or is not from that node to this one. */
+bool peers_receive(struct node *node, const struct identity *from, const struct wire_frame *frame, struct error *error);
 void incoming_close_all(struct node *node);
 void incoming_resend_hello(struct node *node);
 void incoming_close_revoked(struct node *node);

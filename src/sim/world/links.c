@@ -1,6 +1,7 @@
 /*
  * Links with little bandwidth. Each direction between two nodes has its own rate, and carries one packet after the
  * other, as a connection does. Only payloads take time, so a heartbeat waits behind data, but never fills a link.
+ * Urgent messages have another connection, and do not wait.
  *
  * The receiver learns that bytes are arriving as it does from the real transport: every half heartbeat while the link
  * is busy.

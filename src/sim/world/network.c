@@ -109,7 +109,7 @@ static size_t payload_size(const struct sim_packet *packet)
 static void push_packet(struct sim *sim, struct sim_packet *packet, bool calm)
 {
     uint64_t delay = draw_between(sim, STREAM_NETWORK, sim->plan.latency_min_us, sim->plan.latency_max_us);
-    if (!links_carry(sim, packet->from, packet->to, payload_size(packet), &delay)) {
+    if (!packet->message.urgent && !links_carry(sim, packet->from, packet->to, payload_size(packet), &delay)) {
         lose(sim, packet, "queue full");
         return;
     }
