@@ -6,7 +6,8 @@ local formats = require "native.formats"
 local bytes = require "support.bytes"
 local hex, unhex = bytes.hex, bytes.unhex
 
-local TYPES = { [0] = "noop", "configuration", "init", "deploy", "command", "session", "settings", "skip", "restore" }
+local TYPES = { [0] = "noop", "configuration", "init", "deploy", "command", "session", "settings", "skip", "restore",
+  "rewind" }
 
 local function entry_of(type, payload, session, sequence)
   return { type = type, flags = 0, term = 3, index = 41 + type, time_ms = 1700000000000 + type,
@@ -59,8 +60,8 @@ describe("an entry's bytes", function()
   end
 
   it("every type has a name", function()
-    for number = 0, 8 do assert.equal(TYPES[number], formats.entry_type_name(number)) end
-    assert.equal("?", formats.entry_type_name(9))
+    for number = 0, 9 do assert.equal(TYPES[number], formats.entry_type_name(number)) end
+    assert.equal("?", formats.entry_type_name(10))
     assert.equal("?", formats.entry_type_name(255))
   end)
 
@@ -157,7 +158,7 @@ describe("an entry of a newer program", function()
   end)
 
   it("of an unknown type, but intact, is refused by its type", function()
-    for _, number in ipairs { 9, 100, 255 } do
+    for _, number in ipairs { 10, 100, 255 } do
       local entry = entry_of(4, "x")
       entry.type = number
       local text = expect.failure("version", formats.entry_decode(formats.entry_encode(entry)))

@@ -362,6 +362,9 @@ bool host_member_diverged(const struct host *host, const char *id); /* as that m
  * far the replicated time is ahead. If the majority allows a range of times, the replicated time is the reference while
  * it is in that range. Returns false if the offset is not known; only a leader knows it. */
 bool host_clock_off(const struct host *host, const char *id, int64_t *off_ms);
+/* Returns the time by the wall clocks of a majority, in milliseconds since 1970. Until a leader has told it, returns
+ * this node's wall clock. */
+uint64_t host_wall_ms(const struct host *host);
 void host_clock_text(int64_t off_ms, char *out, size_t size); /* "1.5 days ahead", "3.2 s behind" */
 #define HOST_CLOCK_OFF_MS 2000                                /* operators are warned of clocks that are further off */
 

@@ -50,6 +50,7 @@ static const struct field message_fields[][17] = {
             MESSAGE_FIELD(append, round),
             MESSAGE_FIELD(append, state_index),
             MESSAGE_FIELD(append, state_chain),
+            MESSAGE_FIELD(append, clock_ms),
             {.name = "entries", .kind = FIELD_PART},
         },
     [RAFT_APPEND_RESULT] =

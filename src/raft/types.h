@@ -49,8 +49,9 @@ enum raft_entry_type {
     RAFT_SETTINGS = 6, /* payload: host/replica/system.h: {name: value} of those that change */
     RAFT_SKIP = 7,
     RAFT_RESTORE = 8, /* payload: host/replica/restore_log.c: a part of a backup being restored */
+    RAFT_REWIND = 9,  /* payload: host/replica/rewind.c: the replicated time is set back */
 };
-#define RAFT_ENTRY_TYPES 9
+#define RAFT_ENTRY_TYPES 10
 
 /* Flags of an entry (frozen bits). */
 #define RAFT_ENTRY_KEYED      1 /* COMMAND: (session, sequence) is the hash of an idempotency key */
@@ -256,6 +257,7 @@ struct raft_append {
     uint64_t round;       /* the newest heartbeat round: echoed, it confirms leadership for reads (§6.4) */
     uint64_t state_index; /* newest index with a state chain, for divergence detection; 0: none */
     uint64_t state_chain;
+    uint64_t clock_ms; /* the time by the wall clocks of a majority, set and read by the core's owner; 0: unknown */
     const struct raft_entry *entries; /* with sealed chains; payload references belong to the holder of the message */
     size_t entry_count;
 };

@@ -96,9 +96,10 @@ bool auth_required(const struct server *server)
 
 /* ---- credentials that become invalid ---- */
 
-static bool has_expired(const struct access *access)
+/* The clock of this node may be wrong, and the replicated time may be ahead. */
+static bool has_expired(const struct server *server, const struct access *access)
 {
-    return access->until_s != 0 && access->until_s < net_wall_ms() / 1000;
+    return access->until_s != 0 && access->until_s < host_wall_ms(server->host) / 1000;
 }
 
 static bool is_revoked(const struct server *server, const struct access *access)
@@ -115,7 +116,8 @@ static void make_anonymous(const struct server *server, struct principal *princi
 
 bool auth_recheck(const struct server *server, struct principal *principal)
 {
-    if (has_expired(&principal->access) || is_revoked(server, &principal->access)) make_anonymous(server, principal);
+    if (has_expired(server, &principal->access) || is_revoked(server, &principal->access))
+        make_anonymous(server, principal);
     return principal->invalid_since_ms == 0;
 }
 
@@ -138,7 +140,7 @@ static enum error_code check(const struct server *server, const struct credentia
     if (!access_parse(slice_text(credential->identity), access) ||
         (!known && !secrets_accept(&server->auth.secrets, credential)))
         return error_set(error, ERROR_UNAUTHORIZED, "this token is from another cluster, or was modified");
-    if (has_expired(access))
+    if (has_expired(server, access))
         return error_set(error, ERROR_UNAUTHORIZED, "this token has expired: `moonclave token` makes a new one");
     if (is_revoked(server, access)) return error_set(error, ERROR_UNAUTHORIZED, "this token was revoked");
     return ERROR_OK;
@@ -146,7 +148,7 @@ static enum error_code check(const struct server *server, const struct credentia
 
 enum error_code auth_still_valid(const struct server *server, const struct access *access, struct error *error)
 {
-    if (access->role > ROLE_ANYBODY && !has_expired(access) && !is_revoked(server, access)) return ERROR_OK;
+    if (access->role > ROLE_ANYBODY && !has_expired(server, access) && !is_revoked(server, access)) return ERROR_OK;
     return error_set(error, ERROR_UNAUTHORIZED, "this token is no longer valid: `moonclave token` makes a new one");
 }
 

@@ -23,6 +23,7 @@ static const struct operation operations[] = {
     {ROLE_ADMIN, "admin/deploy", "POST", "/v1/admin/deploy", .kind = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/restore", "POST", "/v1/admin/restore", .kind = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/revoke", "POST", "/v1/admin/revoke", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/rewind", "POST", "/v1/admin/rewind", .kind = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/skip", "POST", "/v1/admin/skip", .kind = REQUEST_ADMIN},
     {ROLE_OPERATE, "admin/", "POST", "/v1/admin/", .kind = REQUEST_ADMIN},
     {ROLE_READ, "status", "GET, HEAD", "/v1/status", .does = OPERATION_REPORT, .report = REPORT_STATUS},

@@ -47,8 +47,9 @@ or coroutines. `require` loads the app's own files, while the app loads. The san
 
 ---The entry that is being applied: the same on every node.
 ---
----`time` never goes back. It runs like real time, even if the clocks of a minority of the nodes are wrong, and it is
----right again after the cluster was stopped. Small differences are corrected slowly, by 1 % of the time that passes.
+---`time` never goes back, unless an operator runs `moonclave repair time`. It runs like real time, even if the clocks
+---of a minority of the nodes are wrong, and it is right again after the cluster was stopped. Small differences are
+---corrected slowly, by 1 % of the time that passes.
 ---In a query it is at most 10 ms behind, unless the query is stale. That may cost a write to the log.
 ---
 ---`index` and `term` never go back, so they can serve as revisions and fencing tokens. They are the log's own numbers

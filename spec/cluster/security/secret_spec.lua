@@ -32,6 +32,7 @@ local OPERATIONS = {
   { "admin", "admin/deploy", "POST", "/v1/admin/deploy" },
   { "admin", "admin/restore", "POST", "/v1/admin/restore" },
   { "admin", "admin/revoke", "POST", "/v1/admin/revoke" },
+  { "admin", "admin/rewind", "POST", "/v1/admin/rewind" },
   { "admin", "admin/skip", "POST", "/v1/admin/skip" },
   { "operate", "admin/", "POST", "/v1/admin/", name = "none" },
   { "read", "status", "GET, HEAD", "/v1/status" },

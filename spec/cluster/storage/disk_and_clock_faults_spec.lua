@@ -262,7 +262,96 @@ describe("on a worst day", function()
       local status = c:status "n1"
       return status:find('"keys":0,"open":0', 1, true), status
     end)
-    assert.is_true(number(c:status "n1", "time_ms") > os.time() * 1000 + 19 * 31557600000) -- it never goes back
+    assert.is_true(number(c:status "n1", "time_ms") > os.time() * 1000 + 19 * 31557600000) -- it does not go back
     client:close()
+  end)
+end)
+
+describe("a node that was once started with its clock a day ahead", function()
+  local DAY_MS = 86400000
+  local APP = [[
+local fsm = { commands = {}, queries = {} }
+function fsm.init() return { ticks = 0, late = 0, keys = {} } end
+function fsm.commands.tick(state, _, ctx) state.ticks, state.late = state.ticks + 1, ctx.time - ctx.due end
+function fsm.commands.start(_, _, ctx) ctx.every(50, "tick") end
+function fsm.commands.keep(state, c, ctx)
+  state.keys[c.key] = true
+  expire(state.keys, c.key, c.at or ctx.time + c.ms)
+end
+function fsm.queries.get(state, key, ctx)
+  local at = expires(state.keys, key)
+  return { time = ctx.time, ticks = state.ticks, late = state.late, left = at and at - ctx.time }
+end
+return fsm
+]]
+
+  cluster.it("has the right time after `repair time`; timers and expiries go on, also in a restored backup", function()
+    local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, APP)
+    local function run(...)
+      local words = { ... }
+      words[#words + 1] = "--addr=" .. c:address "n1"
+      return select(2, cluster.moonclave(table.unpack(words)))
+    end
+    shim.set(c, "n1", { clock_ms = DAY_MS })
+    c:start()
+    local function connect() return assert(require "moonclave".connect { addresses = { c:address "n1" } }) end
+    local function goes_on()
+      local client <close> = connect()
+      local before = assert(client:query("get", ""))
+      assert.near(os.time() * 1000, before.time, DAY_MS / 100)
+      assert.near(DAY_MS / 2, client:query("get", "before").left, DAY_MS / 100)
+      cluster.eventually("the timer fires", function() return client:query("get", "").ticks > before.ticks + 1 end)
+      assert.near(0, client:query("get", "").late, DAY_MS / 100)
+      client:propose("keep", { key = "after", at = os.time() * 1000 + DAY_MS // 4 })
+      assert.near(DAY_MS / 4, client:query("get", "after").left, DAY_MS / 100)
+      client:propose("keep", { key = "brief", ms = 50 })
+      cluster.eventually("a key expires", function() return not client:query("get", "brief").left end)
+    end
+    local first = connect()
+    first:propose "start"
+    first:propose("keep", { key = "before", ms = DAY_MS // 2 })
+    first:close()
+    shim.set(c, "n1", {})
+    cluster.eventually("health names the command", function()
+      return run "health":find "24%.0 hours ahead: .*`moonclave repair time`"
+    end)
+    assert.matches("is set back by 86%d%d%d%.%d s", run("repair", "time", "--yes"))
+    assert.matches("not ahead", run("repair", "time", "--yes"))
+    goes_on()
+
+    run("backup", c.folder .. "/backup")
+    c:stop "n1"
+    cluster.remove(c.nodes.n1.data)
+    c:start()
+    assert.matches("restored", run("restore", c.folder .. "/backup", "--yes"))
+    goes_on()
+  end)
+end)
+
+describe("a node whose clock is 100 days off", function()
+  cluster.it("takes the tokens that are valid, and no others, as a follower and as the leader", function()
+    local secret = require "moonclave.secret"
+    local c <close> = cluster.new { wrap = shim.wrap }
+    local file = c.folder .. "/secret"
+    cluster.write_file(file, secret.make())
+    assert(require "luv".fs_chmod(file, tonumber("600", 8)))
+    c.flags = { "--secret-file=" .. file }
+    shim.set(c, "n1", { clock_ms = 100 * 86400000 })
+    shim.set(c, "n2", { clock_ms = -100 * 86400000 })
+    c:start()
+    local function status(name, seconds)
+      local token = secret.token(file, "read", "reader", os.time() + seconds)
+      return c:http(name, "GET", "/v1/status", nil, { headers = { authorization = "Bearer " .. token } }).status
+    end
+    for _, leader in ipairs { "n1", "n2" } do
+      assert.equal(0, (cluster.moonclave("member", "transfer", leader, "--addr=" .. c:address "n3", c.flags[1])))
+      for _, name in ipairs(c.names) do
+        cluster.eventually(name .. " knows the time", function()
+          return status(name, 3600) == 200 and status(name, -3600) == 401
+        end)
+      end
+    end
   end)
 end)

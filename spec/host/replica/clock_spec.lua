@@ -433,6 +433,63 @@ describe("a member's clock", function()
   end)
 end)
 
+describe("a replicated time that is ahead", function()
+  -- All clocks were a day ahead, and are right again.
+  local function ahead(options)
+    local w = world.cluster(options)
+    for _, off_ms in ipairs { DAY_MS, 0 } do
+      for _, node in ipairs(w.nodes) do node.clock_ms = off_ms end
+      w:advance(off_ms > 0 and PATIENCE_MS + 3000 or 3000)
+    end
+    near(w:time() + DAY_MS, stamped(w.n1))
+    return w
+  end
+
+  local function rewind(node)
+    local code, body = node:run_admin("rewind", {})
+    assert.equal("ok", code)
+    return body.back_ms
+  end
+
+  it("is set back once by an operator, and stays right with another leader and after a restart", function()
+    local w <close> = ahead()
+    local first, second = w.n1:admin("rewind", {}), w.n1:admin("rewind", {})
+    w:settle()
+    near(DAY_MS, select(2, w.n1:reply_to(first)).back_ms)
+    assert.equal(0, select(2, w.n1:reply_to(second)).back_ms)
+    near(w:time(), stamped(w.n1))
+    assert.equal(0, rewind(w.n2))
+    kill(w, "n1")
+    campaign(w, "n2")
+    near(w:time(), stamped(w.n2))
+    assert.equal("ok", (w.n3:run_admin("snapshot", {})))
+    restart(w, HOUR_MS)
+    campaign(w, "n3")
+    near(w:time(), stamped(w.n3))
+    w:advance(1000)
+    for _, node in ipairs(w.nodes) do
+      local status = node.host:status()
+      assert.same({ w.n3.host:status().chain, w.n3.host:status().time_ms }, { status.chain, status.time_ms })
+    end
+  end)
+
+  it("leaves sessions the time that they have left when it is set back", function()
+    local w <close> = ahead { settings = { session_timeout_ms = 10000 } }
+    local opened = w.n1:submit(sessions.body "open", { kind = "session" })
+    w:advance(5000)
+    assert.equal("ok", w.n1.replies[opened].code)
+    rewind(w.n1)
+    for _, row in ipairs { { 4000, 1 }, { 2000, 0 } } do
+      w:advance(row[1])
+      stamped(w.n1)
+      assert.equal(row[2], w.n1.host:status().sessions.open)
+    end
+    opened = w.n1:submit(sessions.body "open", { kind = "session" })
+    w:settle()
+    near(w:time() + 10000, select(2, w.n1:reply_to(opened)).expires_ms)
+  end)
+end)
+
 describe("a new leader that does not know the time yet", function()
   it("starts on queries at once, and on entries when a majority has answered", function()
     local w <close> = world.cluster()

@@ -14,7 +14,7 @@ end
 
 local function append(entries, more)
   return merged({ type = "append", from = "n1", to = "n2", term = 5, prev_index = 10, prev_term = 4, commit = 9,
-    round = 300, state_index = 64, state_chain = -1, entries = entries }, more)
+    round = 300, state_index = 64, state_chain = -1, clock_ms = 7, entries = entries }, more)
 end
 
 local function install_snapshot(offset, chunk, more)
@@ -66,15 +66,15 @@ local golden = {
     [[0b000000 02 00 0000 09e75c6ece25c14f
       96a26e32a26e3106c2c3c2]] },
   { "append without entries: a heartbeat", append {},
-    [[19000000 03 00 1900 26e9b65b012e2007
-      9aa26e31a26e32050a0409cd012c40cfffffffffffffffff00]] },
+    [[1a000000 03 00 1a00 5bd26e9bfae94071
+      9ba26e31a26e32050a0409cd012c40cfffffffffffffffff0700]] },
   { "append with entries", append { entry(11), entry(12, "\x92\xa1a\x90"), entry(13, "\x92\xa1b\x90") },
-    [[f9000000 03 00 1900 103a34737d3e3b8a
-      9aa26e31a26e32050a0409cd012c40cfffffffffffffffff03010000000000000005000000000000000b00000000000000f30300
-      0000000000f5ffffffffffffff000000000000000000000000000000002100000000000000304fee5d5a647fd301040000040000
-      0005000000000000000c00000000000000f403000000000000f4ffffffffffffff00000000000000000000000000000000240000
-      00000000006fb8449c90f7d4a392a16190010400000400000005000000000000000d00000000000000f503000000000000f3ffff
-      ffffffffff00000000000000000000000000000000270000000000000054def27fc65f19b892a16290]] },
+    [[fa000000 03 00 1a00 2cb8d7243b24755a
+      9ba26e31a26e32050a0409cd012c40cfffffffffffffffff0703010000000000000005000000000000000b00000000000000f303
+      000000000000f5ffffffffffffff000000000000000000000000000000002100000000000000304fee5d5a647fd3010400000400
+      000005000000000000000c00000000000000f403000000000000f4ffffffffffffff000000000000000000000000000000002400
+      0000000000006fb8449c90f7d4a392a16190010400000400000005000000000000000d00000000000000f503000000000000f3ff
+      ffffffffffff00000000000000000000000000000000270000000000000054def27fc65f19b892a16290]] },
   { "append_result", { type = "append_result", from = "n2", to = "n1", term = 5, success = false, prev_index = 10,
     match = 0, last_index = 8, conflict_term = 3, conflict_index = 6, round = 300, state_index = 64, state_chain = -2,
     promise_us = 300, clock_ms = 6, eager = true, declines = true },
@@ -457,7 +457,7 @@ describe("an append's entries", function()
   end
   local function counted(count)
     local values = elements(body)
-    values[10] = base.pack(count)
+    values[11] = base.pack(count)
     return array(values)
   end
 
@@ -476,10 +476,10 @@ describe("an append's entries", function()
 
   it("of a newer program are refused as such", function()
     local newer = entry(11)
-    newer.type = 9
+    newer.type = 10
     local _, code, text = with(counted(1), formats.entry_encode(newer))
     assert.equal("version", code)
-    assert.matches("type 9 is not known", text, 1, true)
+    assert.matches("type 10 is not known", text, 1, true)
   end)
 
   it("must stand at the indexes that follow prev_index", function()

@@ -21,7 +21,7 @@ struct machine_entry {
     uint64_t index;
     uint64_t term;
     uint64_t fence_offset; /* the app sees index and term plus this (host/replica/offsets.h) */
-    uint64_t time_ms;      /* the replicated time, never less than the previous entry's */
+    uint64_t time_ms;      /* the replicated time, not less than the previous entry's, except after `rewind` */
     uint64_t seed;         /* for ctx.random() and math.random */
     uint64_t session;      /* 0: none */
     uint64_t sequence;
@@ -99,7 +99,7 @@ struct machine {
     /* Answers one query on the present state; never changes it. Replies like apply. */
     enum error_code (*query)(void *context, struct slice body, struct buffer *reply);
 
-    /* Timers and expiries, which are part of the state. A machine without them leaves all four functions null.
+    /* Timers and expiries, which are part of the state. A machine without them leaves all these functions null.
      *
      * advance sets the time that queries see, and returns the time at which the first one is due, or MACHINE_NEVER.
      * fire runs the first one, before `entry` is applied, and replies like apply. With `skip`, a timer's command
@@ -107,6 +107,8 @@ struct machine {
     uint64_t (*advance)(void *context, uint64_t time_ms);
     enum error_code (*fire)(void *context, const struct machine_entry *entry, bool skip, struct machine_timer *timer,
                             struct buffer *reply);
+    /* The time goes back by `back_ms`. The times of all timers and expiries go back by as much. */
+    void (*rewind)(void *context, uint64_t back_ms);
     bool (*saw_time)(void *context);
     struct machine_pending (*pending)(void *context);
 

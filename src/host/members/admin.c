@@ -308,6 +308,7 @@ static const struct {
     {"transfer", NULL, run_transfer, NULL, false, ""},
     {"config", NULL, NULL, settings_propose, false, NULL},
     {"revoke", NULL, NULL, revoke_propose, false, NULL},
+    {"rewind", NULL, NULL, rewind_propose, false, ""},
     {"skip", NULL, run_skip, NULL, false, "index"},
     {"restore", NULL, NULL, restore_propose, false, NULL},
     {"deploy", NULL, NULL, deploy_propose, false, NULL},

@@ -1,6 +1,6 @@
 /*
  * The wall clocks of the members, by which a leader corrects the replicated time (replica/clock.c). Each answer to an
- * append has the clock of its sender.
+ * append has the clock of its sender. Each append has the time of the majority, by which all nodes check tokens.
  */
 #include "host/members/members.h"
 
@@ -15,7 +15,7 @@
 static int64_t right_us(const struct host *host)
 {
     const struct clock *clock = host->clock;
-    int64_t time_us = clock_offset_us(host, clock_ms(host));
+    int64_t time_us = clock_replicated_us(host);
     if (time_us < clock->min_us) return clock->min_us;
     return time_us > clock->max_us ? clock->max_us : time_us;
 }
@@ -25,7 +25,7 @@ bool host_clock_off(const struct host *host, const char *id, int64_t *off_ms)
     const struct member *member = id != NULL ? member_find(host, id) : NULL;
     if (!host_is_leader(host) || !host->clock->asked) return false;
     if (id != NULL && (member == NULL || !member->clock.heard)) return false;
-    int64_t shown_us = id != NULL ? member->clock.ahead_us : clock_offset_us(host, clock_ms(host));
+    int64_t shown_us = id != NULL ? member->clock.ahead_us : clock_replicated_us(host);
     *off_ms = (shown_us - right_us(host)) / 1000;
     return true;
 }
@@ -119,9 +119,10 @@ static void check_clocks(struct host *host)
     }
     if (ask_majority(host)) {
         clock_correct(host);
+        clock_note_wall(host, right_us(host));
         log_wrong_clocks(host);
     } else if (own != NULL) {
-        clock->set = clock->set || llabs(own->clock.ahead_us - clock_offset_us(host, clock_ms(host))) <= OFF_US;
+        clock->set = clock->set || llabs(own->clock.ahead_us - clock_replicated_us(host)) <= OFF_US;
     }
     if (clock->set != was_set) host->route_again = true;
 }
@@ -137,4 +138,10 @@ void clocks_on_result(struct host *host, const struct raft_message *message)
     struct member *member = member_find(host, message->from.text);
     if (host->role != RAFT_LEADER || message->term != host->term || member == NULL) return;
     read_clock(host, member, message->append_result.clock_ms);
+}
+
+void clocks_on_append(struct host *host, const struct raft_message *message)
+{
+    if (message->term == host->term && message->append.clock_ms != 0)
+        clock_note_wall(host, clock_offset_us(host, message->append.clock_ms));
 }

@@ -160,6 +160,7 @@ void loss_check(struct host *host, struct member *member); /* A leader compares 
 
 /* ---- clocks.c ---- */
 void clocks_turn(struct host *host);
+void clocks_on_append(struct host *host, const struct raft_message *message);
 void clocks_on_result(struct host *host, const struct raft_message *message); /* Takes an APPEND_RESULT. */
 
 /* ---- compare.c ---- */

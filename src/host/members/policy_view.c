@@ -78,7 +78,7 @@ void policy_write_view(const struct host *host, const struct raft_server *candid
     for (size_t i = 0; i < now->server_count; i++) write_server(host, &now->servers[i], false, out);
     write_settings(&host->settings, mp_put(&map, "settings"));
     mp_put_u64(&map, "term", host->term);
-    mp_write_float(mp_put(&map, "time"), (double)clock_ms(host) / 1000);
+    mp_write_float(mp_put(&map, "time"), (double)system_time_ms(host->system, clock_ms(host)) / 1000);
     mp_write_integer(mp_put(&map, "tolerance"), (int64_t)heard - (int64_t)(voters / 2 + 1));
 }
 

@@ -166,7 +166,7 @@ struct machine_entry stamps_of(const struct host *host, const struct raft_entry 
         .index = entry->index,
         .term = entry->term,
         .fence_offset = host->system->fence_offset,
-        .time_ms = host->system->clock_ms,
+        .time_ms = system_now_ms(host->system),
         .seed = entry->seed,
         .session = keyed ? 0 : entry->session,
         .sequence = keyed ? 0 : entry->sequence,
@@ -358,7 +358,7 @@ static enum error_code (*const type_rows[RAFT_ENTRY_TYPES])(struct host *host, c
     [RAFT_INIT] = apply_init,         [RAFT_DEPLOY] = apply_deploy,
     [RAFT_COMMAND] = apply_command,   [RAFT_SESSION] = apply_session,
     [RAFT_SETTINGS] = apply_settings, [RAFT_SKIP] = apply_skip,
-    [RAFT_RESTORE] = apply_restore,
+    [RAFT_RESTORE] = apply_restore,   [RAFT_REWIND] = apply_rewind,
 };
 
 /* Returns whether the current entry needs more steps. */

@@ -13,7 +13,7 @@
  * - Later the time jumps forward only if `min` has been far ahead for a while. A clock that jumps and is set right
  *   again has no effect.
  * - If the time is more than a day ahead, because the clocks were once, it runs at normal speed: slowing down would
- *   take years.
+ *   take years. An operator can set it back (rewind.c). From then on the stamps are ahead of it by a constant.
  */
 #include "host/replica/replica.h"
 
@@ -60,6 +60,29 @@ uint64_t clock_sure_ms(const struct host *host)
     return host->role == RAFT_LEADER && host->clock->asked ? clock_ms(host) : 0;
 }
 
+int64_t clock_replicated_us(const struct host *host)
+{
+    return clock_offset_us(host, system_time_ms(host->system, clock_ms(host)));
+}
+
+void clock_note_wall(struct host *host, int64_t offset_us)
+{
+    host->clock->wall_known = true;
+    host->clock->wall_us = offset_us;
+}
+
+uint64_t clock_wall_ms(const struct host *host, uint64_t now_us)
+{
+    return host->clock->wall_known ? (uint64_t)((int64_t)now_us + host->clock->wall_us) / 1000 : 0;
+}
+
+uint64_t host_wall_ms(const struct host *host)
+{
+    const struct host_ports *ports = &host->ports;
+    return host->clock->wall_known ? clock_wall_ms(host, ports->now_us(ports->context))
+                                   : ports->wall_ms(ports->context);
+}
+
 void clock_follow(struct host *host)
 {
     if (host->clock->since_us == 0) host->clock->since_us = host->now_us; /* the time starts here */
@@ -79,8 +102,8 @@ void clock_correct(struct host *host)
 {
     struct clock *clock = host->clock;
     rebase(host);
-    int64_t behind_us = clock->min_us - clock_offset_us(host, clock->time_ms);
-    int64_t ahead_us = clock_offset_us(host, clock->time_ms) - clock->max_us;
+    int64_t behind_us = clock->min_us - clock_replicated_us(host);
+    int64_t ahead_us = clock_replicated_us(host) - clock->max_us;
     bool far = behind_us > OFF_US;
     if (!far) clock->far_since_us = 0;
     if (far && clock->far_since_us == 0) clock->far_since_us = host->now_us;

@@ -125,7 +125,7 @@ void host_last_commands(const struct host *host, const struct raft_entry *previo
         if (entry->type != RAFT_COMMAND) continue;
         mp_write_array(out, 5);
         mp_write_u64(out, entry->index);
-        mp_write_u64(out, entry->time_ms);
+        mp_write_u64(out, system_time_ms(host->system, entry->time_ms));
         mp_write_u64(out, entry->seed);
         mp_write_u64(out, entry->session);
         mp_write_raw(out, entry->payload.bytes);

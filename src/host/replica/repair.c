@@ -142,9 +142,9 @@ static void record_difference(struct host *host)
         host_log(host, LOG_LEVEL_WARN, "the key that differed is not known: %s",
                  divergence->theirs.size > 0 ? "it has the right value again" : "the state is too large to search");
     }
-    struct host_divergence_dump dump = {host->snapshots->meta,  host->identity.cluster,
-                                        host->system->clock_ms, host->system->app_hash,
-                                        &divergence->ours,      buffer_slice(&divergence->commands)};
+    struct host_divergence_dump dump = {host->snapshots->meta,       host->identity.cluster,
+                                        system_now_ms(host->system), host->system->app_hash,
+                                        &divergence->ours,           buffer_slice(&divergence->commands)};
     dump.meta.size = divergence->ours.size;
     if (host->ports.dump_divergence != NULL) host->ports.dump_divergence(host->ports.context, &dump);
 }

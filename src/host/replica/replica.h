@@ -107,10 +107,12 @@ enum error_code propose_one(struct host *host, enum raft_entry_type type, struct
 void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type type, struct slice payload);
 
 /* ---- clock.c ---- */
-/* The replicated time was time_ms plus part_us at the monotonic time since_us. */
+/* The clock of the stamps showed time_ms plus part_us at the monotonic time since_us. */
 struct clock {
     uint64_t time_ms, part_us, since_us;
     int64_t correction_us; /* to be applied gradually from since_us on; negative: the time is ahead */
+    bool wall_known;
+    int64_t wall_us; /* the clock_offset_us of a majority's wall clocks, from the leader */
 
     /* Only a leader uses these. */
     bool set;   /* commands may be stamped */
@@ -120,13 +122,20 @@ struct clock {
     uint64_t check_us;     /* when to check the clocks next */
 };
 
-uint64_t clock_ms(const struct host *host);      /* Returns the replicated time now, for the next entry. */
+uint64_t clock_ms(const struct host *host);      /* Returns the stamp for the next entry. */
 uint64_t clock_sure_ms(const struct host *host); /* Returns it only on a leader that knows a majority's clocks, or 0. */
 void clock_correct(struct host *host);           /* Steers the time towards the clocks of a majority. */
 /* Returns how far time_ms is ahead of this node's monotonic clock. That is constant while both run at one speed. */
 int64_t clock_offset_us(const struct host *host, uint64_t time_ms);
+int64_t clock_replicated_us(const struct host *host); /* Returns that offset of the replicated time (rewind.c). */
+uint64_t clock_wall_ms(const struct host *host, uint64_t now_us); /* Returns a majority's time then; 0: not known. */
+void clock_note_wall(struct host *host, int64_t offset_us);
 void clock_follow(struct host *host);                  /* Advances the time to the newest applied stamp. */
 void clock_note(struct host *host, uint64_t stamp_ms); /* Advances the time to this stamp, if it is later. */
+
+/* ---- rewind.c ---- */
+void rewind_propose(struct host *host, struct waiter *waiter, struct slice arguments);
+enum error_code apply_rewind(struct host *host, const struct raft_entry *entry);
 
 /* ---- settings.c ---- */
 void settings_begin(struct host *host, const struct setting_sources *sources);

@@ -129,7 +129,7 @@ static void restored(struct host *host)
     hash_keep(host->divergence, restore->meta.index, restore->meta.state_hash);
     apply->log_chain = restore->meta.chain;
     host->snapshots->newest_app = host->system->app_hash;
-    host->snapshots->newest_ms = host->system->clock_ms;
+    host->snapshots->newest_ms = system_now_ms(host->system);
     host->route_again = true;
     host_log(host, LOG_LEVEL_INFO, "starts from the snapshot at index %" PRIu64, restore->meta.index);
     skip_passed(host, restore->meta.index); /* if this node had halted, the others have applied or skipped that entry */

@@ -205,7 +205,7 @@ static struct machine_entry commit_stamps(const struct host *host, const struct 
 {
     const struct staged *staged = host->staged;
     const struct history_end end = {staged->system.fence_offset, staged->meta.index, staged->meta.term,
-                                    staged->system.clock_ms};
+                                    system_now_ms(&staged->system)};
     struct machine_entry stamps = stamps_of(host, entry);
     if (end.time_ms > stamps.time_ms) stamps.time_ms = end.time_ms;
     const struct history_end own = {stamps.fence_offset, entry->index, entry->term, stamps.time_ms};
@@ -222,7 +222,7 @@ static void take_over(struct host *host, const struct raft_entry *entry, const s
         settings_adopt(host, &staged->intake.restored.settings);
     else if (staged->change.count > 0)
         settings_change_replicated(host, &staged->change, entry->index);
-    host->system->clock_ms = stamps->time_ms;
+    host->system->clock_ms = stamps->time_ms + host->system->rewind_ms;
     system_replace(host->system, &staged->system, stamps, staged->id);
     host_log(host, LOG_LEVEL_WARN,
              "the state of index %" PRIu64 " of cluster %016" PRIx64 " is restored at index %" PRIu64,

@@ -142,7 +142,7 @@ void snapshot_open(struct host *host)
     snapshots->given = 0;
     snapshots->begun_bytes = snapshots->log_bytes;
     snapshots->begun_app = host->system->app_hash;
-    snapshots->begun_ms = host->system->clock_ms;
+    snapshots->begun_ms = system_now_ms(host->system);
     for (struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL; waiter = waiter->next)
         waiter->number = snapshots->meta.index;
     buffer_clear(&snapshots->piece);

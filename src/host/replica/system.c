@@ -289,6 +289,7 @@ void system_replace(struct system *system, struct system *other, const struct ma
     system->sessions = other->sessions;
     other->sessions = before;
     sessions_end_all(&system->sessions);
+    system->sessions.clock_ms = system_time_ms(other, system->sessions.clock_ms) + system->rewind_ms;
 }
 
 static struct slice app_string(const struct system *system, const char *key)
@@ -314,13 +315,23 @@ struct slice system_config(const struct system *system)
 void system_advance(struct system *system, const struct settings *settings, uint64_t time_ms)
 {
     if (time_ms > system->clock_ms) system->clock_ms = time_ms;
+    system->sessions.rewind_ms = system->rewind_ms;
     if (system->initialised) sessions_advance(&system->sessions, settings, system->clock_ms);
+}
+
+void system_rewind(struct system *system, uint64_t rewind_ms)
+{
+    system->rewind_ms = rewind_ms;
+    state_begin(system->tree);
+    put(system, state_root(system->tree), "rewind_ms", state_integer((int64_t)rewind_ms));
+    state_commit(system->tree);
 }
 
 void system_recover(struct system *system, const struct raft_entry *entry)
 {
-    const struct history_end end = {system->fence_offset, entry->index, entry->term, system->clock_ms};
-    system->fence_offset = fence_offset_after(&end, entry->time_ms > end.time_ms ? entry->time_ms : end.time_ms);
+    const struct history_end end = {system->fence_offset, entry->index, entry->term, system_now_ms(system)};
+    uint64_t now_ms = system_time_ms(system, entry->time_ms);
+    system->fence_offset = fence_offset_after(&end, now_ms > end.time_ms ? now_ms : end.time_ms);
     system->session_offset = session_offset_of(entry->seed);
 }
 
@@ -453,6 +464,7 @@ enum error_code system_restored(struct system *system, const struct settings *ow
         !get_u64_of(root, "fence_offset", &system->fence_offset) ||
         !get_u64_of(root, "session_offset", &system->session_offset) || !get_restored(system, root))
         return error_set(error, ERROR_CORRUPT, "its first tree lacks a part");
+    get_u64_of(root, "rewind_ms", &system->rewind_ms);
     system->initialised = true;
     if (own == NULL) return ERROR_OK;
     restored->settings = *own;

@@ -40,10 +40,12 @@ enum error_code settings_payload_decode(struct slice bytes, struct settings_chan
 
 struct system {
     /* The tree has app {bundle, config, hash, index, error?, entry}, settings, changed? (the index of the last SETTINGS
-     * entry of each setting), format_level, learners?, revoked?, skipped? and restored?. system_seal adds the rest. */
+     * entry of each setting), format_level, learners?, revoked?, rewind_ms?, skipped? and restored?. system_seal
+     * adds the rest. */
     struct state *tree;
     bool initialised;                      /* an INIT has been applied */
-    uint64_t clock_ms;                     /* replicated time: the latest stamp applied */
+    uint64_t clock_ms;                     /* the latest stamp applied */
+    uint64_t rewind_ms;                    /* the replicated time is so far behind the stamps (rewind.c) */
     uint64_t chain;                        /* hash(chain before, index, result, state hash, sessions' hash) */
     uint64_t fence_offset, session_offset; /* host/replica/offsets.h */
     uint64_t app_hash;
@@ -79,6 +81,16 @@ struct slice system_config(const struct system *system);
 
 /* Moves the time forward, never back, and removes expired sessions and keys. `settings`: the cluster's. */
 void system_advance(struct system *system, const struct settings *settings, uint64_t time_ms);
+/* Returns the replicated time of a stamp. */
+static inline uint64_t system_time_ms(const struct system *system, uint64_t stamp_ms)
+{
+    return stamp_ms > system->rewind_ms ? stamp_ms - system->rewind_ms : 0;
+}
+static inline uint64_t system_now_ms(const struct system *system) /* of the latest stamp applied */
+{
+    return system_time_ms(system, system->clock_ms);
+}
+void system_rewind(struct system *system, uint64_t rewind_ms);
 /* Renews both offsets at the entry that `moonclave repair recover` wrote. Call it before system_advance. */
 void system_recover(struct system *system, const struct raft_entry *entry);
 void system_chain(struct system *system, raft_index index, enum error_code code, struct slice reply,

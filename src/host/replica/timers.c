@@ -83,7 +83,8 @@ void timers_end(struct host *host)
 void timers_update(struct host *host)
 {
     if (host->machine.advance == NULL || !host->apply->app_loaded) return;
-    host->apply->timers.due_ms = host->machine.advance(host->machine.context, host->system->clock_ms);
+    uint64_t due_ms = host->machine.advance(host->machine.context, system_now_ms(host->system));
+    host->apply->timers.due_ms = due_ms == MACHINE_NEVER ? due_ms : due_ms + host->system->rewind_ms;
 }
 
 /* ---- on the leader ---- */

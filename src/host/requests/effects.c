@@ -26,6 +26,7 @@ static void on_send(struct host *host, const struct raft_effect *effect)
 {
     struct raft_message message = effect->message;
     if (message.type == RAFT_APPEND) {
+        message.append.clock_ms = host->clock->asked ? clock_wall_ms(host, host->now_us) : 0;
         host->counters.append_messages++;
         host->counters.append_entries += message.append.entry_count;
     } else if (message.type == RAFT_APPEND_RESULT) {

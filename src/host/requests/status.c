@@ -198,7 +198,7 @@ void host_status(const struct host *host, struct buffer *out)
     mp_put_boolean(&map, "stopping", host->stop.stage != STOP_NONE);
     mp_put_u64(&map, "term", host->term);
     write_terms(host, mp_put(&map, "terms"));
-    mp_put_u64(&map, "time_ms", host->system->clock_ms);
+    mp_put_u64(&map, "time_ms", system_now_ms(host->system));
     write_timers(host, mp_put(&map, "timers"));
     mp_put_u64(&map, "uncommitted_bytes", status.uncommitted_bytes);
     mp_put_text(&map, "version", MOONCLAVE_VERSION);
@@ -282,7 +282,7 @@ struct host_load host_load(const struct host *host)
         .restoring = restoring(host),
         .disk_waits_us = disk_us != 0 && now_us > disk_us ? now_us - disk_us : 0,
         .leaderless_us = none_us != 0 && now_us > none_us ? now_us - none_us : 0,
-        .clock_ms = host->system->clock_ms,
+        .clock_ms = system_now_ms(host->system),
         .disk_slow = monitor->disk.on,
         .apply_slow = monitor->apply.on,
     };

@@ -425,7 +425,7 @@ static void write_session(const struct sessions *sessions, const struct settings
                           struct buffer *reply)
 {
     struct mp_map map = mp_map_begin(reply);
-    mp_put_u64(&map, "expires_ms", sessions->clock_ms + settings->session_timeout_ms);
+    mp_put_u64(&map, "expires_ms", sessions->clock_ms - sessions->rewind_ms + settings->session_timeout_ms);
     mp_put_u64(&map, "session", id);
     mp_put_u64(&map, "timeout_ms", settings->session_timeout_ms);
     mp_put_u64(&map, "window", settings->session_window);

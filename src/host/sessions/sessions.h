@@ -62,7 +62,8 @@ struct sessions {
     struct state *tree;
     struct state_table *open;
     struct keys keys;
-    uint64_t clock_ms; /* of the last entry */
+    uint64_t clock_ms;  /* of the last entry */
+    uint64_t rewind_ms; /* the replicated time is so far behind clock_ms; set by the owner, and not saved */
 
     struct session *slots; /* the tag of a session's table is its slot + 1 */
     uint32_t slot_count, free, oldest, newest;

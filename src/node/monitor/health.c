@@ -18,6 +18,7 @@
 #include <string.h>
 
 #define SILENT_TIMEOUTS 2     /* election timeouts */
+#define AHEAD_MS        60000 /* a replicated time that is further ahead is a problem, not a note */
 #define PENDING_ENTRIES 10000 /* waiting to be applied: more are worth a note */
 #define MIB             1048576.0
 
@@ -264,8 +265,8 @@ static void add_clocks(struct node *node, struct health_report *report)
     }
     if (!host_clock_off(node->host, NULL, &off_ms) || llabs(off_ms) <= HOST_CLOCK_OFF_MS) return;
     host_clock_text(off_ms, text, sizeof text);
-    health_report_add(report, "time", "", false, true, "the replicated time is %s: %s", text,
-                      off_ms > 0 ? "a majority's clocks were once ahead, and the replicated time never goes back"
+    health_report_add(report, "time", "", false, off_ms <= AHEAD_MS, "the replicated time is %s: %s", text,
+                      off_ms > 0 ? "if the clocks are right now, `moonclave repair time` sets it back"
                                  : "it follows a majority's clocks once they have stayed there for a while");
 }
 

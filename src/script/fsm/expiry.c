@@ -276,6 +276,7 @@ int fsm_expire(lua_State *L)
     if (there && time.type != STATE_NIL && (uint64_t)time.integer <= fsm->entry.time_ms) {
         fsm_delete(L, table, key);
     } else if (there) {
+        if (time.type != STATE_NIL) time.integer = (int64_t)timers_stored_ms(fsm, (uint64_t)time.integer);
         state_readers_touch(fsm->state, table, key);
         set(fsm, find_path(fsm, table, &key), time);
         budget_charge_bytes(L, fsm->path.size);
@@ -293,7 +294,9 @@ int fsm_expires(lua_State *L)
     if (state_reading) state_read_key(table, key);
     struct slice path = find_path(fsm, table, &key);
     budget_charge_bytes(L, path.size);
-    tree_push_plain(L,
-                    expiries_of(fsm, path) ? state_get(expiries_of(fsm, path), state_key_string(path)) : state_nil());
+    const struct state_table *expiries = expiries_of(fsm, path);
+    struct state_value time = expiries ? state_get(expiries, state_key_string(path)) : state_nil();
+    if (time.type != STATE_NIL) time.integer = (int64_t)timers_shown_ms(fsm, (uint64_t)time.integer);
+    tree_push_plain(L, time);
     return 1;
 }

@@ -240,7 +240,10 @@ void fsm_check_copy(lua_State *L, int at); /* Checks a copy of the value. Also r
 void fsm_charge_refused(lua_State *L, int at);
 
 /* ---- timers.c ---- */
-enum timers_part { PART_QUEUE = 1, PART_TIMERS, PART_EXPIRIES, PART_LAST_ID };
+enum timers_part { PART_QUEUE = 1, PART_TIMERS, PART_EXPIRIES, PART_LAST_ID, PART_SHIFT };
+/* These two convert between the replicated time and the times in the system root. */
+uint64_t timers_stored_ms(const struct fsm *fsm, uint64_t time_ms);
+uint64_t timers_shown_ms(const struct fsm *fsm, uint64_t stored_ms);
 void timers_prepare(struct fsm *fsm); /* Makes the system root, if there is none. */
 struct state_table *timers_part(const struct fsm *fsm, enum timers_part part); /* null: there is no system root. */
 uint64_t timers_check_ms(lua_State *L, int at);             /* Returns an argument in ms, rounded up and at least 0. */

@@ -6,6 +6,7 @@
  *   2  timers     -id -> time. Negative, because deleting the first of the keys 1..n moves all the others
  *   3  expiries   path -> time
  *   4  the last id
+ *   5  the shift, if the time was ever set back: all times here are so much later than the replicated time
  *
  * Numbers in strings have 8 bytes, big-endian. So the queue is sorted by time. Within a millisecond keys expire first,
  * and then timers run in the order in which they were set.
@@ -43,6 +44,24 @@ void timers_prepare(struct fsm *fsm)
     state_put_system_root(fsm->state, root);
 }
 
+static uint64_t shift_ms(const struct fsm *fsm)
+{
+    const struct state_table *root = state_system_root(fsm->state);
+    struct state_value shift = root ? state_get(root, state_key_integer(PART_SHIFT)) : state_nil();
+    return shift.type == STATE_INTEGER ? (uint64_t)shift.integer : 0;
+}
+
+uint64_t timers_stored_ms(const struct fsm *fsm, uint64_t time_ms)
+{
+    return time_ms + shift_ms(fsm);
+}
+
+uint64_t timers_shown_ms(const struct fsm *fsm, uint64_t stored_ms)
+{
+    uint64_t shift = shift_ms(fsm);
+    return stored_ms > shift ? stored_ms - shift : 0;
+}
+
 static uint64_t get_sorted(const uint8_t *at)
 {
     return __builtin_bswap64(get_u64(at));
@@ -66,7 +85,7 @@ static uint64_t peek(const struct fsm *fsm, struct state_key *key, struct state_
     struct state_cursor cursor;
     if (!queue) return MACHINE_NEVER;
     state_scan(&cursor, queue, NULL);
-    return state_scan_next(&cursor, key, value) ? get_sorted(key->string.data) : MACHINE_NEVER;
+    return state_scan_next(&cursor, key, value) ? timers_shown_ms(fsm, get_sorted(key->string.data)) : MACHINE_NEVER;
 }
 
 /* ---- for scripts ---- */
@@ -117,7 +136,7 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
     lua_settop(L, 3);
     if (!fsm_has_command(fsm, value_text(L, 2)))
         return luaL_error(L, "the app has no command '%s' for this timer", lua_tostring(L, 2));
-    put_sorted(head, due_ms);
+    put_sorted(head, timers_stored_ms(fsm, due_ms));
     put_sorted(head + 8, period_ms);
     buffer_clear(timer);
     buffer_append(timer, head, sizeof head);
@@ -131,7 +150,8 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
     /* Clients may still hold the ids of timers that were set after a restored backup was made. */
     if (id <= (int64_t)fsm->entry.fence_offset) id = (int64_t)fsm->entry.fence_offset + 1;
     state_put(fsm->state, state_system_root(fsm->state), state_key_integer(PART_LAST_ID), state_integer(id));
-    store(fsm, (uint64_t)id, due_ms > earliest_ms ? due_ms : earliest_ms, state_string(buffer_slice(timer)));
+    if (due_ms < earliest_ms) due_ms = earliest_ms;
+    store(fsm, (uint64_t)id, timers_stored_ms(fsm, due_ms), state_string(buffer_slice(timer)));
     fsm_charge_written(L, before);
     lua_pushinteger(L, id);
     return 1;
@@ -193,7 +213,7 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     buffer_clear(&fsm->fired);
     buffer_append_slice(&fsm->fired, value);
     *timer = (struct machine_timer){.id = get_sorted(key.data + 9),
-                                    .due_ms = get_sorted(value.data),
+                                    .due_ms = timers_shown_ms(fsm, get_sorted(value.data)),
                                     .body = slice_of(fsm->fired.data + TIMER_HEAD, value.size - TIMER_HEAD)};
     struct mp_reader reader = mp_reader_of(timer->body);
     mp_read_array(&reader, &count);
@@ -201,6 +221,7 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     store(fsm, timer->id, get_sorted(key.data), state_nil());
     if (period_ms == 0 || now_ms == MACHINE_NEVER || !fsm_has_command(fsm, timer->command)) return;
     uint64_t next_ms = now_ms + period_ms - (now_ms - timer->due_ms) % period_ms;
+    next_ms = timers_stored_ms(fsm, next_ms);
     put_sorted(fsm->fired.data, next_ms);
     store(fsm, timer->id, next_ms, state_string(buffer_slice(&fsm->fired)));
 }
@@ -214,7 +235,7 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     if (pause_ms < PAUSE_MIN_MS) pause_ms = PAUSE_MIN_MS;
     if (pause_ms > PAUSE_MAX_MS) pause_ms = PAUSE_MAX_MS;
     state_begin(fsm->state);
-    store(fsm, timer->id, now_ms + pause_ms, state_string(buffer_slice(&fsm->fired)));
+    store(fsm, timer->id, timers_stored_ms(fsm, now_ms + pause_ms), state_string(buffer_slice(&fsm->fired)));
     state_commit(fsm->state);
 }
 
@@ -272,7 +293,18 @@ static uint64_t machine_advance(void *context, uint64_t time_ms)
     struct fsm *fsm = context;
     const struct state_table *queue = timers_part(fsm, PART_QUEUE);
     fsm->entry.time_ms = time_ms;
-    return queue && state_count(queue) > 0 ? get_sorted(state_key_at(queue, 0).string.data) : MACHINE_NEVER;
+    if (!queue || state_count(queue) == 0) return MACHINE_NEVER;
+    return timers_shown_ms(fsm, get_sorted(state_key_at(queue, 0).string.data));
+}
+
+static void machine_rewind(void *context, uint64_t back_ms)
+{
+    struct fsm *fsm = context;
+    struct state_table *root = state_system_root(fsm->state);
+    if (!root) return;
+    state_begin(fsm->state);
+    state_put(fsm->state, root, state_key_integer(PART_SHIFT), state_integer((int64_t)(shift_ms(fsm) + back_ms)));
+    state_commit(fsm->state);
 }
 
 static bool machine_saw_time(void *context)
@@ -293,6 +325,7 @@ void fsm_machine_timers(struct machine *machine)
 {
     machine->advance = machine_advance;
     machine->fire = machine_fire;
+    machine->rewind = machine_rewind;
     machine->saw_time = machine_saw_time;
     machine->pending = machine_pending;
 }

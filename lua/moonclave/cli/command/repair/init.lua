@@ -2,9 +2,9 @@ return {
   summary = "diagnose damaged data, and get a stuck cluster running again",
   help = [[
 A cluster repairs most faults by itself. Use these commands when `moonclave health` or a node's log names one of them.
-Begin with `doctor`: it changes nothing. The other three can discard data, so they ask for confirmation.
+Begin with `doctor`: it changes nothing. The others cannot be undone, so they ask for confirmation.
 
   moonclave repair doctor data/n2
 ]],
-  subcommands = { "doctor", "skip", "choose", "recover" },
+  subcommands = { "doctor", "skip", "choose", "time", "recover" },
 }

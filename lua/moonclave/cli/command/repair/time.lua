@@ -1,0 +1,36 @@
+-- Says by how much the leader finds the time ahead, and by which clocks.
+local function consequence(cluster)
+  local report = cluster:ask_leader("health", true)
+  local ahead = "ahead"
+  for _, problem in ipairs(report.problems) do
+    if problem.code == "time" then ahead = problem.text:match "is (.- ahead)" or ahead end
+  end
+  return ("a replicated time that is %s goes back to the clocks of a majority (%s has %s UTC)"):format(ahead, report.id,
+    os.date("!%Y-%m-%d %H:%M:%S", report.wall_ms // 1000))
+end
+
+return {
+  summary = "set back a replicated time that is ahead",
+  usage = "[flags]",
+  help = [[
+The replicated time, ctx.time, never goes back by itself. So it stays ahead after the clocks of a majority were ahead,
+and `moonclave health` says so. Correct those clocks first. This command then sets the time back to them, on all nodes
+at the same log index. It does nothing if the time is not ahead.
+
+Timers, expiries, sessions and idempotency keys keep the time that they have left. Times that the app has stored in its
+state do not change, so they may lie in the future afterwards.
+
+  moonclave repair time
+]],
+  connects = true,
+  flags = {
+    { "json", "print the answer as JSON; needs --yes" },
+    { "yes", "do not ask for confirmation" },
+  },
+  run = function(options, cluster)
+    if not options.yes then cluster:confirm(consequence(cluster)) end
+    local answer = cluster:admin "rewind"
+    if answer.back_ms == 0 then return answer, "the replicated time is not ahead: there is nothing to do" end
+    return answer, ("the replicated time is set back by %.1f s"):format(answer.back_ms / 1000)
+  end,
+}

@@ -1,0 +1,44 @@
+/*
+ * Sets back a replicated time that is ahead: `moonclave repair time`.
+ *
+ * The stamps of the log never go back. The replicated time is a stamp minus system->rewind_ms, and a REWIND entry
+ * raises that number. So whatever the host measures in stamps is not affected: sessions, idempotency keys, reads that
+ * wait for a clock entry. The machine gets the replicated time, and moves its timers and expiries by as much, so that
+ * each fires at the moment at which it would have fired anyway.
+ *
+ * The payload is the map {total_ms}: the new rewind_ms. It does not depend on what the leader has applied, so an entry
+ * that is proposed twice sets the time back once.
+ */
+#include "host/replica/replica.h"
+
+#include <inttypes.h>
+
+void rewind_propose(struct host *host, struct waiter *waiter, struct slice arguments)
+{
+    int64_t ahead_ms;
+    (void)arguments;
+    if (!host_clock_off(host, NULL, &ahead_ms)) { /* this leader is new */
+        park(host, waiter, retry_at(host));
+    } else if (ahead_ms <= HOST_CLOCK_OFF_MS) {
+        answer_number(host, waiter, "back_ms", 0);
+    } else {
+        struct mp_map payload = scratch_map(host);
+        mp_put_u64(&payload, "total_ms", host->system->rewind_ms + (uint64_t)ahead_ms);
+        propose_for(host, waiter, RAFT_REWIND, buffer_slice(&host->scratch));
+    }
+}
+
+enum error_code apply_rewind(struct host *host, const struct raft_entry *entry)
+{
+    struct system *system = host->system;
+    uint64_t total_ms;
+    if (!mp_get_u64(entry->payload.bytes, "total_ms", &total_ms)) return apply_unknown(host, entry);
+    if (total_ms <= system->rewind_ms || total_ms > system->clock_ms) return apply_done(host, "back_ms", 0);
+    uint64_t back_ms = total_ms - system->rewind_ms;
+    system_rewind(system, total_ms);
+    if (host->apply->app_loaded && host->machine.rewind != NULL) host->machine.rewind(host->machine.context, back_ms);
+    host->apply->epoch++; /* live queries may have read times */
+    host_log(host, LOG_LEVEL_WARN, "the replicated time is set back by %.1f s, at index %" PRIu64,
+             (double)back_ms / 1000, entry->index);
+    return apply_done(host, "back_ms", back_ms);
+}
