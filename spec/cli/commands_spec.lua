@@ -219,6 +219,7 @@ describe("a change of voters", function()
     local asked
     local node <close> = fake_node(function(method, params)
       if method == "members" then return members(silent) end
+      if method == "health" then return { state = "healthy" } end
       if method == "status" then return { id = "n1", leader = "n1", leader_address = "" } end
       asked = { method, params[1] }
       return { index = 43 }
@@ -263,10 +264,12 @@ describe("a change of voters", function()
 
   cluster.it("is asked of a member, not of a node that hangs or has not joined yet", function()
     local unjoined <close> = fake_node(function(method)
+      if method == "health" then return { state = "unavailable", servers = {}, voters = 0, leader = "" } end
       return method == "members" and {} or { id = "n9", role = "uninitialized", leader = "" }
     end)
     local node <close> = fake_node(function(method)
       if method == "members" then return members "" end
+      if method == "health" then return { state = "healthy" } end
       return method == "status" and { id = "n1", role = "leader", leader = "n1" } or { index = 43 }
     end)
     local hangs <close> = fake_node(nil, "")
