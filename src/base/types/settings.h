@@ -4,7 +4,7 @@
  * the documentation are generated from it: adding a setting is adding a row.
  *
  * Scope NODE is this node's; REPLICATED is the cluster's, stored by INIT and changed through the log
- * (host/replica/settings.c). settings_rules.c says why some settings cannot change while running, or may only grow.
+ * (host/replica/settings.c). settings_rules.c says why some settings cannot change while running.
  *
  * Every node checks values and combinations of REPLICATED settings itself when it applies an entry. So those limits and
  * rules are frozen: changing them needs a new format level.
