@@ -163,7 +163,7 @@ describe("the settings of a backup", function()
     local old <close> = started(1, OWN)
     local new <close> = started(1)
     local text = restore(new, backup_of(old))
-    assert.matches("setting:  command_steps_max becomes 70000000 as in the backup; it is 50000000", text)
+    assert.matches("setting:  command_steps_max becomes 70000000 as in the backup; it is 200000000", text)
     for _ = 1, 2 do
       assert.same({ 70000000, 600000, 64 << 20 },
         { setting(new, "command_steps_max"), setting(new, "idempotency_min_ms"), setting(new, "state_bytes_max") })
@@ -177,9 +177,9 @@ describe("the settings of a backup", function()
     local old <close> = started(1, OWN)
     local path = backup_of(old)
     local new <close> = started(1, { "--state-bytes-max=32MiB" })
-    assert.matches("setting:  command_steps_max stays 50000000; the backup has 70000000",
+    assert.matches("setting:  command_steps_max stays 200000000; the backup has 70000000",
       restore(new, path, "--settings=cluster"))
-    assert.equal(50000000, setting(new, "command_steps_max"))
+    assert.equal(200000000, setting(new, "command_steps_max"))
     assert.matches('"settings":{"dropped":{"state_bytes_max":67108864},"taken":{"command_steps_max":70000000,',
       restore(new, path, "--json"), 1, true)
     assert.equal(32 << 20, setting(new, "state_bytes_max"))

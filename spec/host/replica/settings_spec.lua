@@ -409,7 +409,7 @@ describe("a flag that the cluster does not go by", function()
     w:bootstrap()
     w:elect "n1"
     w:advance(150)
-    assert.equal(1, w.n3:logged "was started with command_steps_max=5000, the cluster has 50000000")
+    assert.equal(1, w.n3:logged "was started with command_steps_max=5000, the cluster has 200000000")
     assert.equal(0, w.n1:logged "was started with")
     assert.equal(0, w.n3:logged "session_window")
     assert.equal(5000, w.n3.host:config().settings.command_steps_max.started_with)

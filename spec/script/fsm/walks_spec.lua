@@ -1,4 +1,5 @@
 -- Long walks over the state: a command takes no memory for the records that it has left behind.
+local base = require "native.base"
 local fsm = require "native.machine"
 local support = require "script.fsm.support"
 
@@ -60,6 +61,17 @@ describe("a walk", function()
         result(machine:query("run", "local sum = 0 " .. loop .. " sum = sum + r.n end return sum")))
     end)
   end
+
+  it("sorts at a price for which the default steps suffice with 1,200,000 records", function()
+    local function work(count) return count * math.log(count, 2) end
+    local default = base.settings({}).command_steps_max
+    machine:configure { command_steps_max = math.floor(default * work(10000) / work(1200000)) }
+    assert.equal(10000, result(machine:query("run", [[
+      local all = {}
+      for _, r in range(state.map, { limit = 10000 }) do all[#all + 1] = r end
+      table.sort(all, function(a, b) return a.n < b.n end)
+      return #all]])))
+  end)
 
   it("pays for the handles that it holds", function()
     machine:configure { command_memory_max = MIB }

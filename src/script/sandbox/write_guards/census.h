@@ -33,8 +33,8 @@ enum {
     CENSUS_CODE = 8,         /* each byte of source text that a command loads */
 };
 
-#define CALLS_MAX    10000 /* The most nested calls. A walk over all of them takes a fraction of a second. */
-#define OPAQUE_CALLS 3
+#define CALLS_MAX    10000  /* The most nested calls. A walk over all of them takes a fraction of a second. */
+#define OPAQUE_CALLS 3      /* Fewer opaque calls hide at most a small multiple of the limit of memory. */
 #define SLOTS_MAX    200000 /* The most stack slots at a tick. They cannot reach Lua's limit before the next. */
 #define LARGE_BYTES  (SLOTS_MAX * sizeof(lua_Number)) /* A stack in a smaller block has fewer than SLOTS_MAX slots. */
 /* Lua interns short strings, so whether one is allocated depends on the VM's history. None has a larger block. */
