@@ -11,6 +11,8 @@
 #include <inttypes.h>
 #include <string.h>
 
+#define RESTORE_EXPIRES_US 120000000
+
 /* A cluster driven by hand is healthy, except for the faults that are asked for. */
 #define MANUAL_CALM (~(1u << SIM_CALM_jitter | 1u << SIM_CALM_drift))
 
@@ -398,13 +400,21 @@ static bool still_progresses(struct sim *sim)
     return more;
 }
 
+/* An abandoned restore prevents snapshots until it expires (host/replica/restore_log.c), and a repair needs one. */
+static uint64_t repair_waits_us(const struct sim *sim)
+{
+    const struct sim_coverage *met = &sim->result.coverage;
+    bool may_wait = sim->phase == PHASE_CONVERGENCE && met->restores_left > 0 && met->divergences_found > 0;
+    return may_wait ? RESTORE_EXPIRES_US : 0;
+}
+
 /* Checks whether the phase is over, or has taken too long. */
 void sim_on_phase(struct sim *sim, struct sim_event *event)
 {
     (void)event;
     if (sim->options.copies) return; /* such a run ends by itself */
     trace_event(sim, TRACE_PHASE, 0, sim->phase, 0);
-    bool late = sim->world.now_us >= sim->phase_deadline_us;
+    bool late = sim->world.now_us >= sim->phase_deadline_us + repair_waits_us(sim);
     switch (sim->phase) {
     case PHASE_SAFETY: begin_majority(sim); break;
     case PHASE_MAJORITY: poll_majority(sim, late); break;
