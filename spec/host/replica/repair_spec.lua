@@ -57,6 +57,21 @@ describe("a repair", function()
     assert.equal(1, node:logged "it has the right value again")
   end)
 
+  it("does not ask for a chunk again while data from the leader is arriving", function()
+    local w <close>, node = cluster "n2"
+    w.n1.muted = true
+    outvote(node)
+    w:advance(100)
+    local asked = #notes(node, "min_index")
+    for _ = 1, 20 do
+      node.host:peer_arriving(w.n1:identity())
+      w:advance(50)
+    end
+    assert.equal(asked, #notes(node, "min_index"))
+    w:advance(200)
+    assert.equal(asked + 1, #notes(node, "min_index"))
+  end)
+
   it("does not begin while the node stops, or restores its own snapshot", function()
     local w <close>, node = cluster "n2"
     node:run_admin "snapshot"

@@ -117,6 +117,7 @@ void audit_abandon(struct host *host);                      /* Ends the audit, i
 uint64_t audit_sum(const struct host *host, uint64_t hash); /* Returns the hash of the encoded contents, or `hash`. */
 
 /* ---- repair.c ---- */
+void repair_arriving(struct host *host, const char *from); /* Data from that node arrives slowly. */
 bool repair_turn(struct host *host);
 /* The leader reads a piece of its snapshot for the node that asks, and sends it when the disk reports. */
 void repair_serve(struct host *host, const struct raft_id *to, struct slice note);

@@ -100,6 +100,15 @@ static void ask(struct host *host)
     divergence->again_us = retry_at(host) + (host->now_us - divergence->moved_us) / 8;
 }
 
+/* Each request makes the leader send a chunk, so a request is not repeated while a slow link delivers its answer. */
+void repair_arriving(struct host *host, const char *from)
+{
+    struct divergence *divergence = host->divergence;
+    bool asked = divergence->stage != REPAIR_NONE && divergence->again_us > host->now_us;
+    if (asked && strcmp(divergence->source.text, from) == 0 && divergence->again_us < retry_at(host))
+        divergence->again_us = retry_at(host);
+}
+
 bool repair_turn(struct host *host)
 {
     struct divergence *divergence = host->divergence;

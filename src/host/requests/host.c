@@ -308,6 +308,7 @@ void host_peer_arriving(struct host *host, const struct identity *from)
     if (host_runs(host) && member_is_accepted(host, from)) {
         host_step(host, &(struct raft_event){.type = RAFT_EVENT_ARRIVING, .peer = raft_id_of(from->id)});
         forward_slow(host, from->id);
+        repair_arriving(host, from->id);
     }
     leave(host);
 }
