@@ -121,9 +121,12 @@ describe("mathematics", function()
     for _, work in ipairs { "math.sin(i)", "math.log(i, 3)" } do
       assert.matches("more than 100000 steps", (failure(loop:format(work), options)))
     end
-    loop = "for i = 1, 600000 do local x = %s end"
+    -- The program has the default steps. Calls that are charged before they fail use up all but ten million at once.
+    local spent = require("native.base").settings({}).command_steps_max // 1000000 - 10
+    loop = ("for _ = 1, %d do pcall(string.pack, '?c8000000') end "):format(spent)
+      .. "for i = 1, 40000 do local x = %s end"
     assert.equal("ok", in_program(loop:format "2 ^ (i % 300) + (i % 300 + 1) ^ 3 + i ^ 0.5 + i ^ -1"))
-    for _, work in ipairs { "0 ^ (i + 2)", "pcall(load, 'return 0 ^ 3, 0 ^ 3, 0 ^ 3, 0 ^ 3')" } do
+    for _, work in ipairs { "0 ^ (i + 2)", "pcall(load, 'return 0 ^ 3')" } do
       assert.matches("more than %d+ steps", in_program(loop:format(work)))
     end
   end)
