@@ -177,6 +177,7 @@ struct net_reclaim {
     size_t bytes;        /* it stops when it has freed so many */
     uint64_t stalled_ms; /* it spares streams that have made progress within this time */
     bool only_charged;   /* it considers only the bytes of net_stream_charge */
+    size_t spared_bytes; /* it spares the stalled streams that hold little, if together they hold at most so many */
 };
 
 void net_stream_track(struct net_stream *stream, enum net_tracking tracking);

@@ -15,6 +15,7 @@
 #include <stdlib.h>
 
 #define HOLDER_BYTES     4096         /* a stream that holds less is never closed for its memory */
+#define LITTLE_BYTES     (256 * 1024) /* see net_reclaim.spared_bytes */
 #define PROGRESS_SHARE   32           /* a stream makes progress when it has moved its bytes divided by this */
 #define SYSTEM_BYTES_MAX (256 * 1024) /* of unsent output in the system, which also counts as a container's memory */
 
@@ -125,6 +126,7 @@ void net_stream_trim(struct net_stream *stream)
 
 struct candidate {
     struct net_stream *stream;
+    size_t bytes;
     uint64_t harm; /* its bytes, times the milliseconds for which it has stalled */
 };
 
@@ -134,27 +136,28 @@ static int most_harmful_first(const void *a, const void *b)
     return (first < second) - (first > second);
 }
 
-/* Returns 0 if the rule spares the stream. */
-static uint64_t harm_of(struct net_stream *stream, const struct net_reclaim *rule, uint64_t now_ms)
+/* The result has no harm if the rule spares the stream. */
+static struct candidate assess(struct net_stream *stream, const struct net_reclaim *rule, uint64_t now_ms)
 {
     usage_note_flight(stream);
     size_t bytes = rule->only_charged ? stream->usage.charged : own_bytes(stream) + backlog_share(stream);
     uint64_t stalled_ms = now_ms - stream->usage.progress_ms;
     if (stream->usage.excused && net_stream_queued(stream) == 0) stalled_ms = 0;
-    if (stalled_ms < rule->stalled_ms || (rule->only_charged && bytes < HOLDER_BYTES)) return 0;
-    return bytes * (stalled_ms + 1);
+    if (stalled_ms < rule->stalled_ms || (rule->only_charged && bytes < HOLDER_BYTES)) bytes = 0;
+    return (struct candidate){stream, bytes, bytes * (stalled_ms + 1)};
 }
 
 size_t net_reclaim(struct net *net, const struct net_reclaim *rule)
 {
     struct candidate *candidates = NULL;
-    size_t count = 0, capacity = 0, closed = 0;
+    size_t count = 0, capacity = 0, closed = 0, little_bytes = 0;
     const struct net_usage before = net_usage(net);
     uint64_t now_ms = stall_clock_ms(net);
     struct net_stream *stream;
     LIST_FOREACH (stream, &net->holders, usage.link) {
         candidates = memory_grow(candidates, count, &capacity, sizeof *candidates);
-        candidates[count] = (struct candidate){stream, harm_of(stream, rule, now_ms)};
+        candidates[count] = assess(stream, rule, now_ms);
+        if (candidates[count].bytes <= LITTLE_BYTES) little_bytes += candidates[count].bytes;
         count += candidates[count].harm > 0;
     }
     if (count > 0) qsort(candidates, count, sizeof *candidates, most_harmful_first);
@@ -162,6 +165,7 @@ size_t net_reclaim(struct net *net, const struct net_reclaim *rule)
         const struct net_usage now = net_usage(net);
         if (rule->only_charged ? now.charged + rule->bytes <= before.charged : now.held + rule->bytes <= before.held)
             break;
+        if (candidates[i].bytes <= LITTLE_BYTES && little_bytes <= rule->spared_bytes) continue;
         if (candidates[i].stream->closing) continue; /* its memory lasts until the loop goes on */
         stream_fail(candidates[i].stream, "it held memory and made no progress");
         closed++;

@@ -262,11 +262,15 @@ static void close_stalled(struct server *server)
     const struct connection *next = next_in_turn(budget);
     budget->checked_ms = net_turn_ms(server->net);
     if (budget->checked_ms - budget->trimmed_ms >= TRIM_MS) trim_connections(server);
-    bool needed = server_memory_free(server) <= (next != NULL ? next->claim.wanted : 0);
-    if (next != NULL && requests_excess(server, next->claim.wanted) > 0)
-        reclaim(server, (struct net_reclaim){eighths(server, REQUESTS_EIGHTHS), STALL_MS, .only_charged = true});
+    size_t wanted = next != NULL ? next->claim.wanted : 0;
+    bool needed = server_memory_free(server) <= wanted;
+    /* A subscriber that is merely idle also holds a little memory without progress. Closing it would not help. */
+    size_t spared = wanted <= eighths(server, 1) ? eighths(server, 1) / 2 : 0;
+    if (wanted > 0 && requests_excess(server, wanted) > 0)
+        reclaim(server,
+                (struct net_reclaim){eighths(server, REQUESTS_EIGHTHS), STALL_MS, .only_charged = true, spared});
     size_t excess = above(server_memory_used(server), eighths(server, SHORT_EIGHTHS));
-    reclaim(server, (struct net_reclaim){excess, needed ? STALL_MS : LONG_STALL_MS, .only_charged = false});
+    reclaim(server, (struct net_reclaim){excess, needed ? STALL_MS : LONG_STALL_MS, .only_charged = false, spared});
 }
 
 /* ---- a turn ---- */

@@ -149,6 +149,14 @@ describe("uploads that stall", function()
     self:grew_less(20 * MIB)
   end)
 
+  scenario("do not get an idle subscriber closed #extra", function(self, crowd)
+    local subscriber <close> = resp.connect(self.c.redis_port)
+    for i = 1, 50 do subscriber:call("SUBSCRIBE", ("c"):rep(200) .. i) end
+    for _ = 1, 4 do crowd:open(self.http, { "POST /a HTTP/1.1\r\ncontent-length: 900000\r\n\r\n", "x" }) end
+    self:closes_some()
+    assert.same({ "pong", "" }, subscriber:call "PING")
+  end)
+
   scenario("are told the way out when too many wait #extra", function(self, crowd)
     for _ = 1, 300 do crowd:open(self.http, { uploads.HTTP[2], text:sub(1, 100000) }) end
     local at = 20 -- the few whose turn has come are closed without an answer
@@ -197,5 +205,28 @@ describe("a large answer", function()
     cluster.eventually("the value is stored", function() return curl "-X PUT --data-binary @sent" end)
     assert(curl "-o kept && cmp sent kept")
     assert(curl "-H 'connection: close' -o closed && cmp sent closed")
+  end)
+end)
+
+describe("the defaults of a node", function()
+  cluster.it("follow the memory of its control group, unless they are given #extra", function()
+    if not os.execute "unshare -rm mount -t tmpfs none /sys/fs/cgroup 2>/dev/null" then
+      return require "busted".pending "this machine has no mount namespaces for users"
+    end
+    local limited = "mount -t tmpfs none /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir memory && " ..
+      'echo 536870912 | tee memory.max >memory/memory.limit_in_bytes && exec "$0" "$@"'
+    local c <close> = cluster.started { nodes = 1, flags = { "--log-cache-bytes-max=50MiB" },
+      wrap = function(_, _, program, arguments)
+        return "unshare", { "-rm", "sh", "-c", limited, program, table.unpack(arguments) }
+      end }
+    local function value(name)
+      return tonumber(c:http("n1", "GET", "/v1/config").body:match('"' .. name .. '":.-"value":(%d+)'))
+    end
+    assert.same({ 64 * MIB, 32 * MIB, 50 * MIB },
+      { value "client_memory_max", value "uncommitted_bytes_max", value "log_cache_bytes_max" })
+    for _, change in ipairs { { "100MiB", 100 * MIB }, { "default", 64 * MIB } } do
+      assert.equal(200, c:http("n1", "PATCH", "/v1/config", '{"client_memory_max":"' .. change[1] .. '"}').status)
+      assert.equal(change[2], value "client_memory_max")
+    end
   end)
 end)

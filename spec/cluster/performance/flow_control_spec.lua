@@ -144,20 +144,20 @@ describe("a cluster", function()
     connection:close()
   end)
 
-  cluster.it("refuses large proposals that would not fit, definitely, and takes them again afterwards", function()
-    local c <close> = cluster.started { flags = { "--client-memory-max=256MiB", "--uncommitted-bytes-max=16777216",
-      "--request-timeout-ms=60000" } }
+  cluster.it("stops reading a client whose large proposals wait, and refuses none for lack of memory", function()
+    local c <close> = cluster.started { flags = { "--client-memory-max=32MiB", "--request-timeout-ms=60000" } }
     local leader = c:leader()
     local connection = rpc(c, leader)
     for _, name in ipairs(c:others(leader)) do stand(c, name) end
     local before = memory(c, leader)
     connection:put(1, 60, ("v"):rep(MIB), 60)
-    cluster.eventually("refusals", function()
-      return (connection.answers.overloaded or 0) >= 28, summary(connection.answers)
-    end)
-    assert_grew_less(200 * MIB, before, memory(c, leader))
+    cluster.eventually("the client's share is full", function() return number(c:status(leader), "waiting") >= 4 end)
+    cluster.sleep(200)
+    assert.equal(4, number(c:status(leader), "waiting"))
+    assert_grew_less(48 * MIB, before, memory(c, leader))
     for _, name in ipairs(c:others(leader)) do go_on(c, name) end
     cluster.eventually("every answer", function() return connection.told == 60, summary(connection.answers) end)
+    assert.is_nil(connection.answers.overloaded)
     recovers(c)
     connection.answers, connection.told = {}, 0
     connection:put(100, 10, ("w"):rep(MIB), 60)
