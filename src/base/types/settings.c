@@ -242,7 +242,7 @@ void settings_fit_memory(struct settings *settings, const struct setting_sources
         row->initial = share;
         struct settings fitted = *settings;
         ((uint64_t *)&fitted)[shares[i].index] = share;
-        if (sources->of[shares[i].index] == SETTING_DEFAULT && settings_check(&fitted, NULL) == ERROR_OK)
-            *settings = fitted;
+        bool lowers = sources->of[shares[i].index] == SETTING_DEFAULT && share < settings_get(settings, row);
+        if (lowers && settings_check(&fitted, NULL) == ERROR_OK) *settings = fitted;
     }
 }
