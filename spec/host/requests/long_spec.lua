@@ -75,6 +75,16 @@ describe("a long query", function()
     assert.same({ "ok answer 0 long", "ok done 1 c" }, { w.n1:answer(query), w.n1:answer(command) })
   end)
 
+  it("runs once, and is answered, although the follower that has forwarded it repeats it", function()
+    local w <close> = world.elected()
+    local query = w.n2:query "long"
+    w:advance(3500)
+    finish(w, w.n1)
+    assert.equal("ok answer 0 long", w.n2:answer(query))
+    w:advance(1200)
+    assert.equal(1, w.n1:counters().long_calls)
+  end)
+
   it("is interrupted at its request's timeout", function()
     local w <close> = world.lone()
     local query = w.n1:query("long", { timeout_ms = 700 })

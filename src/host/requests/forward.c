@@ -28,7 +28,7 @@ static uint32_t remaining_ms(const struct host *host, const struct waiter *waite
 
 /* A silent leader is asked again after an election timeout, because there may be a new leader by then. Each attempt of
  * a command may cost an entry, so its waiting time doubles. */
-static void send_forward(struct host *host, struct waiter *waiter)
+static void send_request(struct host *host, struct waiter *waiter)
 {
     struct request request = {
         .kind = waiter->kind,
@@ -39,12 +39,6 @@ static void send_forward(struct host *host, struct waiter *waiter)
         .body = waiter->body.bytes,
         .provenance = waiter->provenance,
     };
-    waiter_move(&host->waiters, waiter, WAITER_FORWARDED);
-    waiter->peer = host->leader;
-    waiter->term = host->term;
-    waiter->doubted = false;
-    waiter->number = ++host->request_id;
-    waiter_index_add(&host->waiters, WAITERS_BY_NUMBER, waiter->number, waiter);
     if (may_ask_again(host, waiter)) {
         unsigned doubled = waiter->kind == REQUEST_QUERY ? 0 : waiter->attempts;
         waiter_wake_at(&host->waiters, waiter, host->now_us + (timeouts_us(host, 1) << doubled));
@@ -52,6 +46,17 @@ static void send_forward(struct host *host, struct waiter *waiter)
     if (waiter->attempts < ATTEMPTS_COUNTED) waiter->attempts++;
     host->counters.forwards++;
     host->ports.forward(host->ports.context, &waiter->peer, waiter->number, &request);
+}
+
+static void send_forward(struct host *host, struct waiter *waiter)
+{
+    waiter_move(&host->waiters, waiter, WAITER_FORWARDED);
+    waiter->peer = host->leader;
+    waiter->term = host->term;
+    waiter->doubted = false;
+    waiter->number = ++host->request_id;
+    waiter_index_add(&host->waiters, WAITERS_BY_NUMBER, waiter->number, waiter);
+    send_request(host, waiter);
 }
 
 /* Forwards the request, or parks it until there is another leader or, after a broken connection, for a moment. */
@@ -164,6 +169,8 @@ void forward_overdue(struct host *host, struct waiter *waiter)
     const struct member *member = member_find(host, waiter->peer.text);
     if (member != NULL && member->slow_until_us > host->now_us) {
         waiter_wake_at(&host->waiters, waiter, member->slow_until_us);
+    } else if (waiter->kind == REQUEST_QUERY && host_runs(host) && raft_id_equal(&waiter->peer, &host->leader)) {
+        send_request(host, waiter); /* under the same id, because the query may be long, and its answer on the way */
     } else if (may_ask_again(host, waiter)) {
         if (waiter->kind != REQUEST_QUERY) waiter->uncertain = true;
         arrive_again(host, waiter);

@@ -241,7 +241,8 @@ void host_forwarded(struct host *host, const struct identity *from, uint64_t req
     struct raft_id id = raft_id_of(from->id);
     if (member_is_accepted(host, from) || contact_may_ask(host, from, request)) {
         contact_heard(host, from->id);
-        submit_admit(host, request_id, request, &id);
+        if (request->kind != REQUEST_QUERY || !long_has_forwarded(host, &id, request_id))
+            submit_admit(host, request_id, request, &id);
     }
     leave(host);
 }

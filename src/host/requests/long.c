@@ -12,8 +12,22 @@
 
 /* ---- plain queries ---- */
 
+bool long_has_forwarded(const struct host *host, const struct raft_id *from, uint64_t request_id)
+{
+    for (enum waiter_state state = WAITER_LONG; state <= WAITER_RUNNING; state++) {
+        for (const struct waiter *at = host->waiters.lists[state].first; at != NULL; at = at->next) {
+            if (at->remote && at->request_id == request_id && raft_id_equal(&at->peer, from)) return true;
+        }
+    }
+    return false;
+}
+
 void long_queue(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
+    if (waiter->remote && long_has_forwarded(host, &waiter->peer, waiter->request_id)) {
+        waiter_free(&host->waiters, waiter);
+        return;
+    }
     waiter->live_min_ms = min_ms;
     waiter_move(&host->waiters, waiter, WAITER_LONG);
     waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);

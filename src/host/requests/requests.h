@@ -64,6 +64,8 @@ void reads_answer(struct host *host, struct waiter *waiter, enum error_code code
 /* ---- long.c ---- */
 void long_queue(struct host *host, struct waiter *waiter, uint64_t min_ms); /* The query has returned TIMEOUT. */
 void long_query_ended(struct host *host);                                   /* Lets other work go first. */
+/* Returns whether this query of another node is queued or running here. That node repeats it while it waits. */
+bool long_has_forwarded(const struct host *host, const struct raft_id *from, uint64_t request_id);
 /* Starts or interrupts a call in the background. `more`: short queries or a snapshot have work left. */
 bool long_turn(struct host *host, bool more);
 uint64_t long_wakes_us(const struct host *host);

@@ -60,6 +60,10 @@ void stop_turn(struct host *host)
 
         stop->transferring = false;
         stop->stage = STOP_DRAINING;
+        if (applying_long(host)) { /* The next process repeats the entry. No snapshot may have a part of it. */
+            stop->save_until_us = 0;
+            background_abandon(host);
+        }
     }
     bool saves = host->snapshots->stage != SNAPSHOT_NONE;
     if (stop->stage == STOP_DRAINING) stop->deadline_us = saves ? stop->save_until_us : stop->last_us;
@@ -67,7 +71,7 @@ void stop_turn(struct host *host)
                    host->bootstrap->stage != BOOTSTRAP_STORING && !saves;
     if (stop->stage == STOP_DRAINING && (drained || host->now_us >= stop->last_us)) {
         submit_send_refusals(host);
-        background_abandon(host); /* the next process repeats the entry */
+        background_abandon(host);
         if (host->apply->timers.firing) report_applying(host, 0);
         stop->stage = STOP_DONE;
         host->ready = false;
