@@ -55,6 +55,36 @@ describe("subscribers of the Redis port", function()
     assert.same({ {}, 0 }, { asker:call("PUBSUB", "CHANNELS"), asker:call("PUBSUB", "NUMPAT") })
   end)
 
+  cluster.it("are matched in many turns of the event loop, with the same results", function()
+    local c <close> = cluster.started { nodes = 1, app = "examples/redis", redis = true }
+    local listener <close> = connect(c, "n1")
+    local asker <close> = connect(c, "n1")
+    local function turns()
+      return tonumber(c:http("n1", "GET", "/metrics").body:match "\nmoonclave_turns_total (%d+)")
+    end
+    local function in_turns(wanted, ...)
+      local before = turns()
+      assert.same(wanted, asker:call(...))
+      assert.is_true(turns() - before > 25, "it ran in one turn")
+    end
+
+    -- Each of these matches takes a quarter of a million steps.
+    local names, slow = {}, "*" .. ("a"):rep(500)
+    for i = 1, 160 do names[i] = ("a"):rep(1000) .. 100 + i end
+    listener:send { "SUBSCRIBE", table.unpack(names) }
+    for _ in ipairs(names) do listener:receive() end
+    in_turns({ names[50], names[150] }, "PUBSUB", "CHANNELS", slow .. "?50")
+
+    for i = 1, 160 do listener:call("PSUBSCRIBE", slow .. 100 + i) end
+    in_turns(2, "PUBLISH", names[150], "first")
+    asker:call("PUBLISH", names[3], "second")
+    for _, sent in ipairs { { 150, "first" }, { 3, "second" } } do
+      local i, message = table.unpack(sent)
+      assert.same({ "message", names[i], message }, (listener:receive()))
+      assert.same({ "pmessage", slow .. 100 + i, names[i], message }, (listener:receive()))
+    end
+  end)
+
   cluster.it("leave with a node that dies, and are known to one that starts, however many they are", function()
     local c <close> = start { "--entry-bytes-max=64KiB" }
     local dying <close> = connect(c, "n3")

@@ -28,6 +28,7 @@ struct batch {
     enum redis_lane lane;
     struct queue clients;
     uint64_t session, sequence;
+    struct receivers *receivers; /* it is answered, and its replies wait for these; null: they do not */
 };
 
 struct redis_batches {
@@ -147,10 +148,13 @@ static void acknowledge(struct redis *redis)
     send_session(redis, SESSION_RENEW, answered_up_to(batches));
 }
 
+static void match_receivers(struct redis *redis);
+
 static void send_lanes(void *context)
 {
     struct redis *redis = context;
     struct redis_batches *batches = redis->batches;
+    match_receivers(redis);
     acknowledge(redis); /* first, because it frees space in the session for the batches */
     for (enum redis_lane lane = 0; lane < LANES; lane++) {
         while (batches->lanes[lane].first != NULL && may_send(redis, lane)) {
@@ -223,9 +227,8 @@ static bool session_is_lost(enum error_code code)
     return code == ERROR_SESSION_EXPIRED || code == ERROR_SEQUENCE_TOO_OLD;
 }
 
-static void answered(const struct pending *pending, const struct reply *reply)
+static void finish(struct batch *batch, const struct reply *reply)
 {
-    struct batch *batch = pending->owner;
     struct redis_batches *batches = batch->redis->batches;
     struct batch **at = &batches->in_flight;
     while (*at != batch) at = &(*at)->next;
@@ -242,7 +245,36 @@ static void answered(const struct pending *pending, const struct reply *reply)
     }
     if (batch->sequence != 0) batches->unacknowledged += reply->body.size;
     net_defer(batch->redis->server->net, &batches->deferred);
+    receivers_free(batch->receivers);
     memory_free(batch);
+}
+
+/* Finishes the batches whose receivers are counted. A batch stays in flight until then, which slows its lane down. */
+static void match_receivers(struct redis *redis)
+{
+    for (struct batch *batch = redis->batches->in_flight, *next; batch != NULL; batch = next) {
+        struct reply reply = {.code = ERROR_OK};
+        next = batch->next;
+        if (batch->receivers == NULL) continue;
+        if (!receivers_match(redis, batch->receivers, &reply.body)) {
+            net_defer(redis->server->net, &redis->batches->deferred);
+            return;
+        }
+        redis->matched = batch->receivers;
+        finish(batch, &reply);
+        redis->matched = NULL;
+    }
+}
+
+static void answered(const struct pending *pending, const struct reply *reply)
+{
+    struct batch *batch = pending->owner;
+    if (reply->code == ERROR_OK && batch->clients.first != NULL)
+        batch->receivers = receivers_begin(batch->redis, reply->body);
+    if (batch->receivers != NULL)
+        match_receivers(batch->redis);
+    else
+        finish(batch, reply);
 }
 
 /* ---- opening and closing ---- */
@@ -262,6 +294,7 @@ void batches_close(struct redis *redis)
     for (struct batch *batch; (batch = batches->in_flight) != NULL; memory_free(batch)) {
         batches->in_flight = batch->next;
         distribute(&batch->clients, (struct slice){0});
+        receivers_free(batch->receivers);
     }
     for (enum redis_lane lane = 0; lane < LANES; lane++) distribute(&batches->lanes[lane], (struct slice){0});
     buffer_deinit(&batches->calls);

@@ -334,7 +334,7 @@ void redis_forget(struct redis_client *client)
 {
     end_transaction(client);
     clear_queue(&client->executing);
-    if (client->subscriptions > 0) pubsub_forget(client->redis, client, 0);
+    pubsub_forget_client(client);
     memory_free(client->name);
     client->name = NULL;
 }

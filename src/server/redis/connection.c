@@ -311,6 +311,7 @@ static bool read_commands(struct redis_client *client)
             call.count = redis->command.count;
             redis_serve(&call);
             if (call.again) break;
+            pubsub_end_command(client);
             if (client->announced != 0) LIST_INSERT_HEAD(&redis->held, client, held_link);
             client->awaited = AWAIT_NONE;
             redis->server->metrics.redis_commands++;
@@ -353,7 +354,8 @@ static bool claim_memory(struct redis_client *client, bool needs_input)
     size_t input = net_stream_input(client->base.stream).size;
     size_t needed = needs_input ? budget_for_request(client->redis->server, input, redis_bytes_max(client)) : 0;
     size_t kept = client->steps.size + queue_bytes(&client->queued) + queue_bytes(&client->executing) +
-                  client->watched.bytes.size + client->subscribed_bytes + client->held.size;
+                  client->watched.bytes.size + client->subscribed_bytes + client->held.size +
+                  client->listing.names.size;
     if (client->wait != NULL) kept += client->wait->block.size;
     bool waits_for_node = client->stage == REDIS_QUEUED || client->stage == REDIS_RESUMES;
     return budget_claim(&client->base, needed > 0 ? kept : kept + input, needed + client->postponed, waits_for_node);
@@ -436,10 +438,11 @@ void redis_open(struct server *server)
 {
     struct redis *redis = server->redis = memory_zero(1, sizeof *redis);
     redis->server = server;
-    redis->writer = (struct resp_writer){&redis->reply, false, pubsub_receivers, redis};
+    redis->writer = (struct resp_writer){&redis->reply, false, receivers_count, redis};
     redis_set_commands(redis);
     batches_open(redis);
-    pubsub_open(redis);
+    subscriptions_init(&redis->subscriptions, net_now_us());
+    messages_open(redis);
     remote_open(redis);
 }
 
@@ -447,12 +450,11 @@ void redis_end(struct server *server)
 {
     struct redis *redis = server->redis;
     assert(redis->clients == 0);
-    fsm_subscribe(server->fsm, NULL);
+    messages_close(redis);
     batches_close(redis);
     remote_close(redis);
     resp_command_deinit(&redis->command);
     buffer_deinit(&redis->reply);
-    memory_free(redis->subscriptions);
     memory_free(redis);
     server->redis = NULL;
 }

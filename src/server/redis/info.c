@@ -107,9 +107,14 @@ void info_config(struct redis_call *call)
         resp_error(&call->out, "ERR only CONFIG GET is supported: `moonclave config` changes settings");
         return;
     }
+    int64_t steps_left = TURN_STEPS;
     for (size_t i = 0; i < count; found += asked[i++]) {
-        for (size_t word = 2; word < call->count; word++)
-            asked[i] = asked[i] || pubsub_match(call->words[word], slice_text(rows[i][0]));
+        for (size_t word = 2; word < call->count && steps_left > 0; word++)
+            asked[i] = asked[i] || subscription_matches(call->words[word], slice_text(rows[i][0]), &steps_left);
+    }
+    if (steps_left <= 0) {
+        resp_error(&call->out, "ERR these patterns take too long to match: send fewer or shorter ones");
+        return;
     }
     resp_head(&call->out, RESP_MAP, found);
     for (size_t i = 0; i < 2 * count; i++) {

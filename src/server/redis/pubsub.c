@@ -1,147 +1,40 @@
 /*
- * Subscriptions of Redis clients. Every node applies the command that publishes, and hands the message to its own
- * subscribers. So a subscriber gets each message once and in order, also through elections. One that would miss a
- * message is disconnected.
- *
- * The list also has the subscriptions of the other nodes (pubsub_remote.c), which PUBSUB and PUBLISH only count.
+ * The commands about subscriptions. The set also has those of the other nodes (pubsub_remote.c), which PUBSUB and
+ * PUBLISH only count.
  */
 #include "server/redis/redis.h"
 
 #include "base/memory.h"
 
-#define NAME_BYTES_MAX     1024 /* of a pattern, and of a channel that it can match */
-#define SUBSCRIPTION_BYTES 64   /* what a subscription is charged besides its name */
+#include <stdlib.h>
 
-struct subscription {
-    bool pattern;
-    struct slice name;           /* its bytes follow the struct */
-    struct redis_client *client; /* null: it belongs to another node */
-    uint64_t peer;               /* the number of that node; 0: this one */
-};
+#define SUBSCRIPTION_BYTES sizeof(struct subscription) /* what a subscription is charged besides its name */
 
-/* Does the part of the pattern at *at, which is not a star, stand for this byte? Moves *at past the part. */
-static bool part_matches(const uint8_t **at, const uint8_t *end, uint8_t byte)
+/* ---- adding and removing ---- */
+
+static struct subscription of_client(struct redis_client *client, bool pattern, struct slice name)
 {
-    const uint8_t *p = *at;
-    if (*p != '[') {
-        bool escaped = *p == '\\' && p + 1 < end;
-        *at = p + 1 + escaped;
-        return *p == '?' || p[escaped] == byte;
-    }
-    bool negated = ++p < end && *p == '^', listed = false;
-    for (p += negated; p < end && *p != ']'; p++) {
-        uint8_t from = *p, to = from;
-        if (*p == '\\' && p + 1 < end)
-            from = to = *++p;
-        else if (end - p > 2 && p[1] == '-')
-            to = *(p += 2);
-        listed |= (from <= byte && byte <= to) || (to <= byte && byte <= from);
-    }
-    *at = p < end ? p + 1 : end;
-    return listed != negated;
+    return (struct subscription){.pattern = pattern, .name = name, .client_id = client->id, .client = client};
 }
 
-/* Redis' patterns differ from those of fnmatch: in [!a], [c-a] and [^], and they match zero bytes. */
-bool pubsub_match(struct slice pattern, struct slice text)
+static void subscribe(struct redis_client *client, const struct subscription *wanted)
 {
-    if (pattern.size > NAME_BYTES_MAX || text.size > NAME_BYTES_MAX) return false;
-    if (pattern.size == 0 || text.size == 0) return pattern.size == text.size;
-    const uint8_t *at = pattern.data, *end = at + pattern.size, *after_star = NULL;
-    for (size_t i = 0, retry = 0; i < text.size;) {
-        if (at < end && *at == '*') {
-            after_star = ++at;
-            retry = i;
-        } else if (at < end && part_matches(&at, end, text.data[i])) {
-            i++;
-        } else if (after_star != NULL) {
-            at = after_star;
-            i = ++retry;
-        } else {
-            return false;
-        }
-    }
-    while (at < end && *at == '*') at++;
-    return at == end;
+    struct subscription *added = subscriptions_add(&client->redis->subscriptions, wanted);
+    added->first_message = client->redis->messages.published;
+    LIST_INSERT_HEAD(&client->subscribed, added, of_client);
+    client->announced = remote_announce(client->redis, true, added->pattern, added->name);
+    client->subscriptions++;
+    client->subscribed_bytes += SUBSCRIPTION_BYTES + added->name.size;
 }
 
-/* ---- the list, which is sorted by kind (channels first), name, node and client ---- */
-
-static int compare_names(const struct subscription *a, const struct subscription *b)
-{
-    return a->pattern != b->pattern ? a->pattern - b->pattern : slice_compare(a->name, b->name);
-}
-
-static int compare(const struct subscription *a, const struct subscription *b)
-{
-    int order = compare_names(a, b);
-    if (order != 0) return order;
-    if (a->peer != b->peer) return a->peer < b->peer ? -1 : 1;
-    uint64_t first = a->client != NULL ? a->client->id : 0, second = b->client != NULL ? b->client->id : 0;
-    return (first > second) - (first < second);
-}
-
-/* Returns the index at which the subscription is, or belongs. Without a client and a peer, that is the first one of its
- * name. */
-static size_t position_of(const struct redis *redis, const struct subscription *wanted)
-{
-    size_t low = 0, high = redis->subscription_count;
-    while (low < high) {
-        size_t middle = (low + high) / 2;
-        if (compare(redis->subscriptions[middle], wanted) < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
-}
-
-static bool is_at(const struct redis *redis, size_t at, const struct subscription *wanted)
-{
-    return at < redis->subscription_count && compare(redis->subscriptions[at], wanted) == 0;
-}
-
-static bool is_name_at(const struct redis *redis, size_t at, const struct subscription *wanted)
-{
-    return at < redis->subscription_count && compare_names(redis->subscriptions[at], wanted) == 0;
-}
-
-static size_t first_pattern(const struct redis *redis)
-{
-    return position_of(redis, &(struct subscription){.pattern = true});
-}
-
-static void add(struct redis *redis, size_t at, struct subscription wanted)
-{
-    struct subscription *copy = memory_alloc(sizeof *copy + wanted.name.size);
-    *copy = wanted;
-    copy->name.data = memcpy(copy + 1, wanted.name.data, wanted.name.size);
-    redis->subscriptions = memory_grow(redis->subscriptions, redis->subscription_count, &redis->subscription_capacity,
-                                       sizeof(struct subscription *));
-    memmove(redis->subscriptions + at + 1, redis->subscriptions + at,
-            (redis->subscription_count++ - at) * sizeof(struct subscription *));
-    redis->subscriptions[at] = copy;
-    if (wanted.client == NULL) return;
-    wanted.client->announced = remote_announce(redis, true, wanted.pattern, wanted.name);
-    wanted.client->subscriptions++;
-    wanted.client->subscribed_bytes += SUBSCRIPTION_BYTES + wanted.name.size;
-}
-
-static void release(struct subscription *subscription)
+static void unsubscribe(struct subscription *subscription)
 {
     struct redis_client *client = subscription->client;
-    if (client != NULL) {
-        client->announced = remote_announce(client->redis, false, subscription->pattern, subscription->name);
-        client->subscriptions--;
-        client->subscribed_bytes -= SUBSCRIPTION_BYTES + subscription->name.size;
-    }
-    memory_free(subscription);
-}
-
-static void remove_at(struct redis *redis, size_t at)
-{
-    release(redis->subscriptions[at]);
-    memmove(redis->subscriptions + at, redis->subscriptions + at + 1,
-            (--redis->subscription_count - at) * sizeof(struct subscription *));
+    client->announced = remote_announce(client->redis, false, subscription->pattern, subscription->name);
+    client->subscriptions--;
+    client->subscribed_bytes -= SUBSCRIPTION_BYTES + subscription->name.size;
+    LIST_REMOVE(subscription, of_client);
+    subscriptions_remove(&client->redis->subscriptions, subscription);
 }
 
 static void confirm(struct redis_call *call, const char *what, const struct slice *name, size_t count)
@@ -155,46 +48,71 @@ static void confirm(struct redis_call *call, const char *what, const struct slic
     resp_integer(&call->out, (int64_t)count);
 }
 
-/* Removes the subscriptions of the client or peer that `owner` names. With a call, removes only channels or only
- * patterns, as in `owner`, and confirms each with `what`. */
-static void remove_all(struct redis *redis, struct subscription owner, struct redis_call *call, const char *what)
+static int compare_pointers(const void *a, const void *b)
 {
-    size_t kept = 0;
-    for (size_t i = 0; i < redis->subscription_count; i++) {
-        struct subscription *one = redis->subscriptions[i];
-        if (one->client != owner.client || one->peer != owner.peer || (call != NULL && one->pattern != owner.pattern)) {
-            redis->subscriptions[kept++] = one;
-            continue;
-        }
-        if (call != NULL) confirm(call, what, &one->name, owner.client->subscriptions - 1);
-        release(one);
-    }
-    redis->subscription_count = kept;
+    return subscription_compare(*(struct subscription *const *)a, *(struct subscription *const *)b);
 }
 
-void pubsub_forget(struct redis *redis, struct redis_client *client, uint64_t peer)
+/* Removes all channels or all patterns of the client in order, and confirms each with `what`. */
+static void unsubscribe_all(struct redis_call *call, bool patterns, const char *what)
 {
-    remove_all(redis, (struct subscription){.client = client, .peer = peer}, NULL, NULL);
+    struct redis_client *client = call->client;
+    struct subscription **sorted = memory_zero(client->subscriptions, sizeof(struct subscription *));
+    size_t count = 0;
+    for (struct subscription *at = LIST_FIRST(&client->subscribed); at != NULL; at = LIST_NEXT(at, of_client)) {
+        if (at->pattern == patterns) sorted[count++] = at;
+    }
+    qsort(sorted, count, sizeof(struct subscription *), compare_pointers);
+    for (size_t i = 0; i < count; i++) {
+        confirm(call, what, &sorted[i]->name, client->subscriptions - 1);
+        unsubscribe(sorted[i]);
+    }
+    if (count == 0) confirm(call, what, NULL, client->subscriptions);
+    memory_free(sorted);
+}
+
+static void end_listing(struct redis_client *client)
+{
+    bookmark_clear(&client->listing.bookmark);
+    buffer_deinit(&client->listing.names);
+    client->listing.count = 0;
+}
+
+void pubsub_forget_client(struct redis_client *client)
+{
+    while (!LIST_EMPTY(&client->subscribed)) unsubscribe(LIST_FIRST(&client->subscribed));
+    end_listing(client);
 }
 
 /* ---- other nodes ---- */
 
-void pubsub_announce_all(struct redis *redis)
+void pubsub_forget_peer(struct redis *redis, uint64_t peer)
 {
-    for (size_t i = 0; i < redis->subscription_count; i++) {
-        const struct subscription *one = redis->subscriptions[i];
-        if (one->client != NULL) remote_announce(redis, true, one->pattern, one->name);
+    for (struct subscription *at = TAILQ_FIRST(&redis->subscriptions.all), *next; at != NULL; at = next) {
+        next = subscription_next(at);
+        if (at->peer == peer) subscriptions_remove(&redis->subscriptions, at);
     }
 }
 
+void pubsub_announce_all(struct redis *redis)
+{
+    for (struct subscription *at = TAILQ_FIRST(&redis->subscriptions.all); at != NULL; at = subscription_next(at)) {
+        if (at->client != NULL) remote_announce(redis, true, at->pattern, at->name);
+    }
+}
+
+/* The clients of another node have no ids here, so each of its subscriptions gets a number of its own. */
 void pubsub_change_remote(struct redis *redis, uint64_t peer, bool added, bool pattern, struct slice name)
 {
-    const struct subscription wanted = {pattern, name, .peer = peer};
-    size_t at = position_of(redis, &wanted);
-    if (added)
-        add(redis, at, wanted);
-    else if (is_at(redis, at, &wanted))
-        remove_at(redis, at);
+    struct subscription wanted = {.pattern = pattern, .name = name, .peer = peer};
+    if (added) {
+        wanted.client_id = ++redis->remote_subscriptions;
+        subscriptions_add(&redis->subscriptions, &wanted);
+        return;
+    }
+    struct subscription *at = subscriptions_seek(&redis->subscriptions, &wanted);
+    if (at != NULL && at->peer == peer && subscription_compare_names(at, &wanted) == 0)
+        subscriptions_remove(&redis->subscriptions, at);
 }
 
 /* ---- commands ---- */
@@ -203,21 +121,20 @@ void pubsub_change_remote(struct redis *redis, uint64_t peer, bool added, bool p
 void pubsub_subscribe(struct redis_call *call)
 {
     struct redis_client *client = call->client;
-    struct subscription wanted = {.pattern = slice_is_word(call->words[0], "PSUBSCRIBE"), .client = client};
+    bool pattern = slice_is_word(call->words[0], "PSUBSCRIBE");
     if (client->awaited != AWAIT_DONE) {
         redis_await(call);
         return;
     }
     for (size_t i = 1; i < call->count; i++) {
-        wanted.name = call->words[i];
-        size_t at = position_of(client->redis, &wanted);
+        const struct subscription wanted = of_client(client, pattern, call->words[i]);
         if (client->subscribed_bytes > redis_bytes_max(client)) {
             resp_error(&call->out, "ERR this connection has too many subscriptions: open another");
-        } else if (wanted.pattern && wanted.name.size > NAME_BYTES_MAX) {
-            resp_error(&call->out, "ERR a pattern has at most %d bytes", NAME_BYTES_MAX);
+        } else if (pattern && wanted.name.size > PATTERN_BYTES_MAX) {
+            resp_error(&call->out, "ERR a pattern has at most %d bytes", PATTERN_BYTES_MAX);
         } else {
-            if (!is_at(client->redis, at, &wanted)) add(client->redis, at, wanted);
-            confirm(call, wanted.pattern ? "psubscribe" : "subscribe", &wanted.name, client->subscriptions);
+            if (subscriptions_find(&client->redis->subscriptions, &wanted) == NULL) subscribe(client, &wanted);
+            confirm(call, pattern ? "psubscribe" : "subscribe", &wanted.name, client->subscriptions);
         }
     }
 }
@@ -225,138 +142,86 @@ void pubsub_subscribe(struct redis_call *call)
 void pubsub_unsubscribe(struct redis_call *call)
 {
     struct redis_client *client = call->client;
-    struct redis *redis = client->redis;
-    struct subscription wanted = {.pattern = slice_is_word(call->words[0], "PUNSUBSCRIBE"), .client = client};
-    const char *what = wanted.pattern ? "punsubscribe" : "unsubscribe";
-    if (call->count == 1) remove_all(redis, wanted, call, what);
-    if (call->count == 1 && call->out.out->size == 0) confirm(call, what, NULL, client->subscriptions);
+    bool pattern = slice_is_word(call->words[0], "PUNSUBSCRIBE");
+    const char *what = pattern ? "punsubscribe" : "unsubscribe";
+    if (call->count == 1) unsubscribe_all(call, pattern, what);
     for (size_t i = 1; i < call->count; i++) {
-        wanted.name = call->words[i];
-        size_t at = position_of(redis, &wanted);
-        if (is_at(redis, at, &wanted)) remove_at(redis, at);
+        const struct subscription wanted = of_client(client, pattern, call->words[i]);
+        struct subscription *found = subscriptions_find(&client->redis->subscriptions, &wanted);
+        if (found != NULL) unsubscribe(found);
         confirm(call, what, &wanted.name, client->subscriptions);
     }
 }
 
-/* Counts the different names from `at` to `end` that match the pattern, if there is one. Writes them if `out` is
- * given. */
-static size_t list_names(const struct redis *redis, size_t at, size_t end, const struct slice *pattern,
-                         const struct resp_writer *out)
+/* Counts the different patterns, or else collects the different channels that match `filter`, if there is one. Returns
+ * false if the steps of the turn have run out. */
+static bool list_names(struct redis_client *client, bool patterns, const struct slice *filter)
 {
-    size_t count = 0;
-    for (; at < end; at++) {
-        const struct subscription *one = redis->subscriptions[at];
-        if (at > 0 && compare_names(redis->subscriptions[at - 1], one) == 0) continue;
-        if (pattern != NULL && !pubsub_match(*pattern, one->name)) continue;
-        if (out != NULL) resp_string(out, one->name);
-        count++;
+    struct redis_listing *listing = &client->listing;
+    const struct resp_writer out = {.out = &listing->names};
+    int64_t *steps_left = redis_steps_left(client->redis, WALK_LISTS);
+    const struct subscription start = {.pattern = patterns}, *at;
+    at = subscriptions_seek(&client->redis->subscriptions, listing->bookmark.set ? &listing->bookmark.at : &start);
+    while (at != NULL && at->pattern == patterns) {
+        if (*steps_left <= 0) {
+            bookmark_set(&listing->bookmark, &(struct subscription){.pattern = patterns, .name = at->name});
+            return false;
+        }
+        if (filter == NULL || subscription_matches(*filter, at->name, steps_left)) {
+            if (!patterns) resp_string(&out, at->name);
+            listing->count++;
+        }
+        const struct subscription *first = at;
+        do {
+            *steps_left -= VISIT_STEPS + (int64_t)at->name.size / 16;
+            at = subscription_next(at);
+        } while (at != NULL && subscription_compare_names(at, first) == 0);
     }
-    return count;
+    return true;
+}
+
+/* Serves PUBSUB CHANNELS and PUBSUB NUMPAT. Within a transaction they cannot wait for another turn. */
+static void describe_names(struct redis_call *call, bool patterns)
+{
+    struct redis_client *client = call->client;
+    bool complete = list_names(client, patterns, call->count == 3 ? &call->words[2] : NULL);
+    if (!complete && client->executing.own.count == 0) {
+        call->again = true;
+        connection_wake(client);
+        return;
+    }
+    if (!complete) {
+        resp_error(&call->out, "ERR this PUBSUB takes too long for a transaction: send it outside of MULTI");
+    } else if (patterns) {
+        resp_integer(&call->out, (int64_t)client->listing.count);
+    } else {
+        resp_head(&call->out, RESP_ARRAY, client->listing.count);
+        buffer_append_slice(call->out.out, buffer_slice(&client->listing.names));
+    }
+    end_listing(client);
 }
 
 void pubsub_describe(struct redis_call *call)
 {
     const struct redis *redis = call->client->redis;
-    size_t patterns = first_pattern(redis);
     if (!redis->server->caught_up) { /* it has just started, and may not have heard from the other nodes */
         redis_await(call);
     } else if (slice_is_word(call->words[1], "CHANNELS") && call->count <= 3) {
-        const struct slice *pattern = call->count == 3 ? &call->words[2] : NULL;
-        resp_head(&call->out, RESP_ARRAY, list_names(redis, 0, patterns, pattern, NULL));
-        list_names(redis, 0, patterns, pattern, &call->out);
+        describe_names(call, false);
     } else if (slice_is_word(call->words[1], "NUMPAT") && call->count == 2) {
-        resp_integer(&call->out, (int64_t)list_names(redis, patterns, redis->subscription_count, NULL, NULL));
+        describe_names(call, true);
     } else if (slice_is_word(call->words[1], "NUMSUB")) {
         resp_head(&call->out, RESP_ARRAY, 2 * (call->count - 2));
         for (size_t i = 2; i < call->count; i++) {
-            const struct subscription wanted = {.name = call->words[i]};
-            size_t first = position_of(redis, &wanted), at = first;
-            while (is_name_at(redis, at, &wanted)) at++;
-            resp_string(&call->out, wanted.name);
-            resp_integer(&call->out, (int64_t)(at - first));
+            resp_string(&call->out, call->words[i]);
+            resp_integer(&call->out, (int64_t)subscriptions_count(&redis->subscriptions, call->words[i]));
         }
     } else {
         redis_other_subcommand(call, "PUBSUB", "CHANNELS, NUMPAT or NUMSUB");
     }
 }
 
-/* ---- messages; these run within the host ---- */
-
-static void disconnect(struct redis_client *client, const char *why)
+void pubsub_end_command(struct redis_client *client)
 {
-    struct server *server = client->redis->server;
-    if (!client->dropped && net_may_log(server->net, &server->bad_client, NULL))
-        log_write(LOG_LEVEL_WARN, "redis", "closed a subscriber, %s: %s", net_stream_name(client->base.stream), why);
-    client->dropped = true;
-    connection_wake(client);
-}
-
-/* While a new api.lua loads, the roles of the last one apply. */
-static bool may_listen(struct redis_client *client)
-{
-    const struct server *server = client->redis->server;
-    auth_recheck(server, &client->base.principal);
-    enum role needed =
-        server->app.api_failed ? ROLE_ADMIN : outline_access(server->app.outline, slice_text(REDIS_CHANNELS_NAME));
-    return client->base.principal.access.role >= ROLE_READ && client->base.principal.access.role >= needed;
-}
-
-static void deliver(const struct subscription *to, struct slice channel, struct slice message)
-{
-    struct redis_client *client = to->client;
-    if (client == NULL) return;
-    if (!may_listen(client))
-        disconnect(client, "its token is no longer valid, or lacks the role that the app asks for");
-    size_t unread = net_stream_queued(client->base.stream) + client->held.size;
-    if (budget_drops_subscriber(client->redis->server, unread))
-        disconnect(client, "it does not read its messages (client_memory_max)");
-    if (client->dropped) return;
-    const struct resp_writer out = redis_writer(client);
-    resp_head(&out, RESP_PUSH, to->pattern ? 4 : 3);
-    resp_text(&out, to->pattern ? "pmessage" : "message");
-    if (to->pattern) resp_string(&out, to->name);
-    resp_string(&out, channel);
-    redis_send_string(client, message);
-}
-
-/* Delivers the message to this node's subscribers. Without a message it counts those of all nodes. */
-static uint64_t visit_receivers(const struct redis *redis, struct slice channel, const struct slice *message)
-{
-    const struct subscription wanted = {.name = channel};
-    uint64_t count = 0;
-    for (size_t at = position_of(redis, &wanted); is_name_at(redis, at, &wanted); at++, count++) {
-        if (message != NULL) deliver(redis->subscriptions[at], channel, *message);
-    }
-    for (size_t at = first_pattern(redis); at < redis->subscription_count; at++) {
-        if (message != NULL && redis->subscriptions[at]->client == NULL) continue;
-        if (!pubsub_match(redis->subscriptions[at]->name, channel)) continue;
-        if (message != NULL) deliver(redis->subscriptions[at], channel, *message);
-        count++;
-    }
-    return count;
-}
-
-uint64_t pubsub_receivers(void *redis, struct slice channel)
-{
-    return visit_receivers(redis, channel, NULL);
-}
-
-static void published(void *redis, struct slice channel, struct slice message)
-{
-    visit_receivers(redis, channel, &message);
-}
-
-static void skipped(void *context)
-{
-    const struct redis *redis = context;
-    for (size_t i = 0; i < redis->subscription_count; i++) {
-        struct redis_client *client = redis->subscriptions[i]->client;
-        if (client != NULL) disconnect(client, "this node has restored a snapshot, which holds no messages");
-    }
-}
-
-void pubsub_open(struct redis *redis)
-{
-    redis->subscriber = (struct fsm_subscriber){redis, published, skipped};
-    fsm_subscribe(redis->server->fsm, &redis->subscriber);
+    if (client->listing.bookmark.set) end_listing(client);
 }

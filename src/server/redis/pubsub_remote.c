@@ -157,7 +157,7 @@ void server_peer_connected(struct server *server, const struct raft_id *id)
 
 static void forget_list(struct redis_remote *remote, struct peer *peer)
 {
-    if (peer->received != 0) pubsub_forget(remote->redis, NULL, peer->number);
+    if (peer->received != 0) pubsub_forget_peer(remote->redis, peer->number);
     peer->received = 0;
 }
 

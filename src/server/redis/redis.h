@@ -10,6 +10,7 @@
 
 #include "protocol/resp/resp.h"
 #include "server/connections.h"
+#include "server/redis/subscriptions.h"
 
 #define REDIS_DATABASES 16
 #define REDIS_VERSION   "7.0.15" /* the Redis whose replies are imitated: clients choose their commands by it */
@@ -66,6 +67,13 @@ struct redis_queue {
     unsigned database;     /* as the queued SELECT commands leave it */
 };
 
+/* A PUBSUB command that takes more than one turn. */
+struct redis_listing {
+    struct bookmark bookmark;
+    struct buffer names; /* as RESP */
+    size_t count;
+};
+
 struct redis_client {
     struct connection base; /* without a stream, the lane or batch that holds this client frees it */
     struct redis *redis;
@@ -92,7 +100,9 @@ struct redis_client {
     unsigned unwatched;                   /* WATCH commands that have given no tokens */
     struct redis_queue queued, executing; /* executing: while a STEP_EXEC waits for its reply */
     struct redis_list watched;
+    LIST_HEAD(, subscription) subscribed;
     size_t subscriptions, subscribed_bytes;
+    struct redis_listing listing;
     uint64_t announced; /* the sequence of its last change of a subscription; 0: the other nodes have that change */
     struct buffer held; /* the output that waits for the other nodes */
     LIST_ENTRY(redis_client) held_link; /* in redis->held, while `announced` is not 0 */
@@ -100,6 +110,20 @@ struct redis_client {
 
 /* A lane is a queue of clients whose calls can share a batch: commands, linearizable queries, or stale queries. */
 enum redis_lane { LANE_WRITE, LANE_READ, LANE_STALE, LANES };
+
+/* Messages are numbered from 0. */
+struct redis_messages {
+    struct fsm_subscriber subscriber;
+    uint64_t published, delivered; /* counts */
+    struct buffer backlog;         /* from backlog_at on, the channel and the text of each one that is not delivered */
+    size_t backlog_at;
+    bool shed;                /* the backlog is full, and the subscribers of patterns were disconnected */
+    struct bookmark bookmark; /* of the first of them */
+    struct deferred deferred;
+};
+
+/* Each kind of walk over the subscriptions has its own steps, so that none holds up another. */
+enum redis_walk { WALK_DELIVERS, WALK_COUNTS, WALK_LISTS, WALKS };
 
 struct redis {
     struct server *server;
@@ -112,9 +136,11 @@ struct redis {
     struct redis_batches *batches;
     struct redis_remote *remote;
     LIST_HEAD(, redis_client) held; /* clients whose output waits for the other nodes; pubsub_remote.c wakes them */
-    struct subscription **subscriptions; /* of all nodes, in order */
-    size_t subscription_count, subscription_capacity;
-    struct fsm_subscriber subscriber;
+    struct subscriptions subscriptions;
+    uint64_t remote_subscriptions; /* how many other nodes have added so far */
+    struct redis_messages messages;
+    const struct receivers *matched; /* for the batch whose replies are being written; null: no pattern matches */
+    struct turn_steps steps[WALKS];
 };
 
 /* A command that is being served. `out` takes a reply that the node gives itself. */
@@ -198,18 +224,28 @@ void info_server(struct redis_call *call);
 void info_wait(struct redis_call *call);
 
 /* ---- pubsub.c ---- */
-void pubsub_open(struct redis *redis);
 void pubsub_subscribe(struct redis_call *call);
 void pubsub_unsubscribe(struct redis_call *call);
-void pubsub_describe(struct redis_call *call);                /* the command PUBSUB */
-uint64_t pubsub_receivers(void *redis, struct slice channel); /* counts the subscribers on all nodes */
-bool pubsub_match(struct slice pattern, struct slice text);
-/* Removes all subscriptions of a client, with `peer` 0, or those of another node, with `client` null. */
-void pubsub_forget(struct redis *redis, struct redis_client *client, uint64_t peer);
+void pubsub_describe(struct redis_call *call);        /* the command PUBSUB */
+void pubsub_end_command(struct redis_client *client); /* drops what a command that was refused halfway has collected */
+void pubsub_forget_client(struct redis_client *client);
+void pubsub_forget_peer(struct redis *redis, uint64_t peer);
 /* Calls remote_announce for each subscription of this node's clients. */
 void pubsub_announce_all(struct redis *redis);
 /* A client of another node has subscribed or unsubscribed. `peer` is a number for that node, from 1. */
 void pubsub_change_remote(struct redis *redis, uint64_t peer, bool added, bool pattern, struct slice name);
+
+/* ---- messages.c ---- */
+void messages_open(struct redis *redis);
+void messages_close(struct redis *redis);
+int64_t *redis_steps_left(struct redis *redis, enum redis_walk walk); /* in this turn */
+/* Copies a batch's result, to match the patterns against the channels whose receivers it asks for. Returns null if
+ * there is nothing to match. Free it with receivers_free, which takes null, too. */
+struct receivers *receivers_begin(struct redis *redis, struct slice result);
+/* Goes on matching. Returns true, with the copy in *result, when it is done. Otherwise call it in the next turn. */
+bool receivers_match(struct redis *redis, struct receivers *receivers, struct slice *result);
+void receivers_free(struct receivers *receivers);
+uint64_t receivers_count(void *redis, struct slice channel); /* on all nodes; the patterns are from redis->matched */
 
 /* ---- pubsub_remote.c ---- */
 void remote_open(struct redis *redis);
