@@ -587,6 +587,25 @@ describe("the log after a snapshot", function()
     s:close()
   end)
 
+  it("gives the pages of a long log back to the file system", function()
+    local disk = support.disk(1)
+    local s, model = assert(open(disk, { page_size = 4096, checkpoint_pages = 20 })), new_model()
+    for _ = 1, 40 do
+      assert(s:persist { { entries = append(model, 1, { 50000 }) } })
+      assert(s:maintain())
+    end
+    local meta = meta_of(model, 39)
+    assert(s:snapshot_begin(meta))
+    assert(s:snapshot_finish(meta))
+    assert(s:adopt(meta))
+    assert(s:compact(39))
+    assert.is_true(#disk:image()[support.DATABASE] > 1500000)
+    while not s:is_maintained() do assert(s:maintain()) end
+    assert.is_true(#disk:image()[support.DATABASE] < 150000)
+    assert.equal(50000, #s:read(40, 40)[1].payload)
+    s:close()
+  end)
+
   it("keeps the database and its WAL at one size under endless load", function()
     local disk = support.disk(2)
     local s, model = assert(open(disk, { page_size = 4096, checkpoint_pages = 50 })), new_model()

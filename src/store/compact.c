@@ -3,11 +3,13 @@
  *
  * For readers the removal is immediate: one small transaction moves the base, and rows up to it are ignored. Deleting
  * them may take long, because there may be millions: store_maintain deletes a few hundred per transaction, so that a
- * vote never waits for more than one of these. Rows that remain after a crash are found by the next open.
+ * vote never waits for more than one of these. Rows that remain after a crash are found by the next open. The
+ * pages that they leave are used again; if there are many, the file is shortened, in small transactions too.
  */
 #include "store/internal.h"
 
 #include <assert.h>
+#include <stdio.h>
 
 void store_keep_snapshot(struct store *store, const struct raft_snapshot_meta *meta)
 {
@@ -116,5 +118,31 @@ enum error_code store_trim(struct store *store, struct error *error)
     store_watermark_commit(store);
     store->counters.trimmed += (uint64_t)removed;
     store->garbage = end > store->durable.base.index ? 0 : end;
+    store->shrinking = true;
     return ERROR_OK;
+}
+
+/* ---- free pages ---- */
+
+/* SQLite moves pages from the end of the file into free ones. The file becomes shorter at the next checkpoint. */
+enum error_code store_shrink(struct store *store, struct error *error)
+{
+    if (!store->shrinking) return ERROR_OK;
+    int64_t pages;
+    enum error_code code = store_query_number(store, "PRAGMA freelist_count", &pages, error);
+    if (code) return code;
+    if (pages <= store->checkpoint_pages / 2) {
+        if (store->shrunk && store->frames > 0) store_checkpoint(store);
+        store->shrinking = store->shrunk = false;
+        return store_check(store, error);
+    }
+    char sql[48];
+    snprintf(sql, sizeof sql, "PRAGMA incremental_vacuum(%" PRIu32 ")", store->checkpoint_pages / 4 + 1);
+    int result = store_begin(store);
+    if (result == SQLITE_OK) result = sqlite3_exec(store->db, sql, NULL, NULL, NULL);
+    code = store_commit(store, result, error);
+    if (code) return code == ERROR_DISK_FULL ? ERROR_OK : code;
+    store_watermark_commit(store);
+    store->shrunk = true;
+    return store_check(store, error);
 }

@@ -80,6 +80,8 @@ struct store {
     struct raft_hard_state hard_state; /* this and `tail`: as durable */
     struct store_tail tail;
     raft_index garbage; /* rows from here to the base are waiting to be deleted; 0: none */
+    bool shrinking;     /* the database may have many free pages */
+    bool shrunk;        /* some were removed, and the file is still to be shortened */
     struct store_snapshots *snapshots;
     struct store_watermark watermark; /* as last written; while opening: as found */
     bool watermark_unsynced;          /* it was written after its last sync */
@@ -150,7 +152,8 @@ int store_run(struct store *store, enum store_statement statement);
 enum error_code store_snapshots_open(struct store *store, const struct store_options *options, struct error *error);
 void store_snapshots_close(struct store_snapshots *snapshots); /* null is allowed */
 enum error_code store_find_garbage(struct store *store, struct error *error);
-enum error_code store_trim(struct store *store, struct error *error); /* deletes a few hundred rows */
+enum error_code store_trim(struct store *store, struct error *error);   /* deletes a few hundred rows */
+enum error_code store_shrink(struct store *store, struct error *error); /* removes a few hundred free pages */
 
 void store_remember_files(struct store *store); /* for store_check_files (maintenance.c) */
 

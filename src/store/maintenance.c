@@ -17,14 +17,23 @@ enum error_code store_maintain(struct store *store, struct error *error)
     enum error_code code = store_check(store, error);
     if (!code) code = journal_maintain(store, error);
     if (!code) code = store_trim(store, error);
+    if (!code) code = store_shrink(store, error);
     if (code || store->frames < store->checkpoint_pages) return code;
     store_checkpoint(store);
     return store_check(store, error);
 }
 
+enum error_code store_release_space(struct store *store, struct error *error)
+{
+    struct error failure;
+    enum error_code code = store_check(store, error);
+    if (!code && journal_free_space(store, &failure)) code = store_fail(store, &failure, error);
+    return code;
+}
+
 bool store_is_maintained(const struct store *store)
 {
-    return store->garbage == 0 && journal_is_maintained(&store->journal);
+    return store->garbage == 0 && !store->shrinking && journal_is_maintained(&store->journal);
 }
 
 /* ---- checking the files ---- */

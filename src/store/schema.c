@@ -96,7 +96,7 @@ static enum error_code create(struct store *store, const struct store_options *o
 {
     if (!options->id) return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here", store->names.folder);
     char sql[160];
-    snprintf(sql, sizeof sql, "PRAGMA page_size = %" PRIu32 "; PRAGMA auto_vacuum = NONE; BEGIN IMMEDIATE",
+    snprintf(sql, sizeof sql, "PRAGMA page_size = %" PRIu32 "; PRAGMA auto_vacuum = INCREMENTAL; BEGIN IMMEDIATE",
              options->page_size ? options->page_size : STORE_PAGE_SIZE);
     enum error_code code = execute(store, sql, "cannot be made", error);
     for (size_t i = 0; i < TABLE_COUNT && !code; i++) code = execute(store, tables[i], "cannot be made", error);
@@ -159,7 +159,7 @@ static enum error_code enter_wal_mode(struct store *store, const struct store_op
     uint64_t page_size = options->page_size ? options->page_size : STORE_PAGE_SIZE;
     char sql[128];
     snprintf(sql, sizeof sql, "PRAGMA synchronous = FULL; PRAGMA journal_size_limit = %" PRIu64,
-             page_size * store->checkpoint_pages * STORE_CHECKPOINT_FORCE_FACTOR);
+             page_size * store->checkpoint_pages * 3 / 2);
     return execute(store, sql, "cannot be set up", error);
 }
 
@@ -177,11 +177,13 @@ static enum error_code prepare_all(struct store *store, struct error *error)
 
 enum error_code store_schema_open(struct store *store, const struct store_options *options, struct error *error)
 {
-    int64_t pages;
+    int64_t pages, id;
     enum error_code code = connect(store, error);
     if (!code) code = store_query_number(store, "PRAGMA page_count", &pages, error);
+    if (!code) code = store_query_number(store, "PRAGMA application_id", &id, error);
     if (code) return code;
-    code = pages == 0 ? create(store, options, error) : check_magic(store, error);
+    /* Setting auto_vacuum writes the first page in a transaction of its own, so a crash may leave only that page. */
+    code = pages <= 1 && id == 0 ? create(store, options, error) : check_magic(store, error);
     if (!code) code = check_schema(store, error);
     if (!code) code = enter_wal_mode(store, options, error);
     return code ? code : prepare_all(store, error);

@@ -134,6 +134,9 @@ static enum error_code open_parts(struct store *store, const struct store_option
     if ((code = store_load(store, options, error))) return code;
     if ((code = check_watermark(store, error))) return code;
     if ((code = journal_delete_unused(store, error))) return code;
+    int64_t free_pages;
+    if ((code = store_query_number(store, "PRAGMA freelist_count", &free_pages, error))) return code;
+    store->shrinking = free_pages > store->checkpoint_pages;
     if (!options->vfs) store_remember_files(store);
     return store_snapshots_open(store, options, error);
 }

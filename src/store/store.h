@@ -17,6 +17,10 @@
 
 struct store;
 
+/* The most that the log takes beyond its entries, without a journal: the WAL, free pages of the database, and the pages
+ * that the next checkpoint adds. */
+#define STORE_OVERHEAD_BYTES (12u << 20)
+
 struct store_options {
     const char *folder;           /* the data folder; created if missing, like its parent */
     const char *vfs;              /* SQLite VFS name; null: the default one */
@@ -49,6 +53,16 @@ bool store_is_exposed(const char *folder);
  * and on other systems than Linux, returns null. */
 const char *store_why_volatile(const char *folder);
 
+/* The space of a data folder, in bytes. */
+struct store_space {
+    uint64_t free_bytes;
+    uint64_t log_bytes;      /* the database, its WAL and the journal */
+    uint64_t snapshot_bytes; /* all snapshot files */
+};
+/* Measures a folder on the system's own file system; its store may be open. Returns false if the file system does not
+ * tell its size, or if the folder cannot be read. */
+bool store_measure(const char *folder, struct store_space *space);
+
 /* What was found at open; owned by the store. Valid until the first store_persist. */
 const struct raft_durable *store_durable(const struct store *store);
 /* The entry before the first one that store_read finds. With history it may be before the base of store_durable. */
@@ -71,9 +85,12 @@ enum error_code store_persist(struct store *store, const struct raft_persist *co
  * it store_persist checkpoints itself, later. OK, or the failure that has broken the store since: after a failed
  * checkpoint all that store_persist reported is still durable, but the process must stop. A full disk is not an error
  * here: the WAL and the rows wait. It also prepares a part of the journal's next file, or moves some of the journal's
- * entries into the database.
+ * entries into the database. Free pages of the database go back to the file system, a few hundred at a time.
  */
 enum error_code store_maintain(struct store *store, struct error *error);
+
+/* Deletes the journal's unused files. The journal restarts small. OK, or the failure that has broken the store. */
+enum error_code store_release_space(struct store *store, struct error *error);
 
 bool store_is_maintained(const struct store *store); /* nothing is waiting to be deleted, prepared or moved */
 

@@ -15,7 +15,7 @@
 #define MOVE_PART        128 /* 128 KiB of entries: moved at a time */
 #define STOP_PART        4   /* 4 MiB of entries: a journal up to this is emptied at a clean stop */
 #define SLACK_TIMES      4   /* 64 MiB: closed segments may take this, and twice the bytes of their entries */
-#define FREE_SPACE_TIMES 16  /* 256 MiB: the journal takes no more of a disk that has less free */
+#define FREE_SPACE_TIMES 16  /* 256 MiB: the journal leaves this free, and the size of the snapshot */
 
 void journal_init(struct journal *journal, const struct store_options *options)
 {
@@ -167,8 +167,8 @@ void journal_check_space(struct store *store)
     struct statvfs disk;
     if (!journal->system || journal->wanted == 0) return;
     if (statvfs(store->names.folder, &disk) != 0 || disk.f_blocks == 0) return; /* its size is unknown */
-    if ((uint64_t)disk.f_bavail * disk.f_frsize < (uint64_t)FREE_SPACE_TIMES * journal->segment_bytes)
-        journal->demand = journal->wanted = 0;
+    uint64_t min = (uint64_t)FREE_SPACE_TIMES * journal->segment_bytes + store->durable.snapshot.size;
+    if ((uint64_t)disk.f_bavail * disk.f_frsize < min) journal->demand = journal->wanted = 0;
 }
 
 static bool has_unwanted_file(const struct journal *journal)

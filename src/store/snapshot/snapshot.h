@@ -46,6 +46,7 @@ enum error_code store_incoming_begin(struct store_snapshots *snapshots, const st
 /* Bytes that do not continue what was written are dropped; *have is the size written. */
 enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t offset, struct slice bytes,
                                      uint64_t *have, struct error *error);
+enum error_code store_incoming_discard(struct store_snapshots *snapshots, struct error *error); /* if there is one */
 /* Call this after the last byte. The file is complete and synced when it returns OK. */
 enum error_code store_incoming_finish(struct store_snapshots *snapshots, struct error *error);
 
