@@ -37,6 +37,7 @@ local M = {}
 ---@field late? boolean      * half of the messages between nodes are late
 ---@field slow_links? boolean  * some links have little bandwidth; default: in one of eight seeds
 ---@field long_calls? boolean  * some commands and queries take many election timeouts; default: random
+---@field small_disks? boolean  * the disks are hardly larger than the nodes need
 ---@field deploys? boolean   * operators deploy other versions of the app: always or never; default: random
 ---@field disk? "model"|"sqlite"  a model of the store (default, fast), or the real store on the lossy VFS
 ---@field policy? "none"|"script"|"dice"  * the membership policy: none, the script's (the app's own or the default
@@ -68,7 +69,7 @@ M.null = core.null
 
 local known = {}
 for name in ("seed nodes duration steps machine app deploy replay disk policy outcome_only poison " ..
-  "restores copies late slow_links long_calls divergence deploys trace record record_rows"):gmatch "%S+" do
+  "restores copies late small_disks slow_links long_calls divergence deploys trace record record_rows"):gmatch "%S+" do
   known[name] = true
 end
 
@@ -138,6 +139,7 @@ function M.run(options)
     late = options.late,
     slow_links = options.slow_links,
     long_calls = options.long_calls,
+    small_disks = options.small_disks,
     divergence = options.divergence,
     deploys = options.deploys,
     bundle = options.app and bundle_of(options.app),
@@ -156,7 +158,7 @@ function M.states() return core.states() end
 function M.replay_command(options)
   local fields = {}
   local names = "seed nodes duration steps machine app outcome_only poison " ..
-    "restores copies late slow_links long_calls divergence deploys disk policy"
+    "restores copies late small_disks slow_links long_calls divergence deploys disk policy"
   for name in names:gmatch "%S+" do
     if options[name] ~= nil then fields[#fields + 1] = ("%s = %q"):format(name, options[name]) end
   end

@@ -59,6 +59,7 @@ static int core_new(lua_State *L)
         .snapshot_chunk_bytes = (size_t)setting(L, "snapshot_chunk_bytes", 1048576),
         .snapshot_window = (size_t)setting(L, "snapshot_window", 8),
         .trailing_entries = (size_t)field_u64(L, 1, "trailing_entries"),
+        .keep = (enum raft_keep)field_u64(L, 1, "keep"),
     };
     struct raft **core = lua_newuserdatauv(L, sizeof *core, 0);
     *core = raft_new(id, &settings);

@@ -46,6 +46,19 @@ describe("a snapshot taken", function()
     end
   end)
 
+  it("keeps entries on a short disk only while a follower that answers lacks them, or not at all", function()
+    local NEEDED, NOTHING = 1, 2
+    local c = leader(9, { trailing_entries = 4, keep = NEEDED })
+    assert.equal(7, c.a:status().first_index)
+    c.a:receive { type = "append_result", from = "c", term = c.a:status().term, success = true, match = 10 }
+    c.a:receive { type = "append_result", from = "b", term = c.a:status().term, success = true, match = 10 }
+    assert.equal(11, c.a:status().first_index)
+    c:close()
+    c = leader(9, { trailing_entries = 4, keep = NOTHING })
+    assert.equal(11, c.a:status().first_index)
+    c:close()
+  end)
+
   it("is begun with what the core knows of an index", function()
     local log = Cluster.log({ 1, 1, 2, 2 }, { [2] = Cluster.configuration_entry(1, MEMBERS) })
     local c = follower(log)

@@ -16,7 +16,7 @@ local function command(options, first, stride)
   for _, word in ipairs { "lua5.4", runner, first, options.last, stride } do words[#words + 1] = quote(word) end
   for _, name in ipairs {
     "nodes", "machine", "app", "outcome_only", "poison", "copies", "late", "divergence", "restores", "deploys", "disk",
-    "policy", "slow_links", "long_calls",
+    "policy", "slow_links", "long_calls", "small_disks",
   } do
     if options[name] then words[#words + 1] = quote(name .. "=" .. tostring(options[name])) end
   end

@@ -62,6 +62,14 @@ describe("simulated clusters #seeds", function()
     assert.is_true(found.sums["coverage.late"] > 100 * count)
   end)
 
+  it("do the same on disks that are hardly larger than the nodes need", function()
+    local count = math.max(1, search.budget() // 20)
+    local options = { first = 1, last = count, jobs = 2, small_disks = true }
+    local found = search.seeds(options)
+    assert.are.equal(0, #found.violations, complain(found, options))
+    assert.is_true(found.sums["coverage.small_disk_trims"] > 0)
+  end)
+
   it("do the same with the workload as a Lua state machine", function()
     local count = math.max(1, search.budget() // 50)
     local options = { first = 1, last = count, machine = "lua", app = "spec/sim/app" }

@@ -30,4 +30,24 @@ describe("a state that may not grow #extra", function()
     end
     assert.is_true(refused > 50 and done > 50, ("%d refused, %d done"):format(refused, done))
   end)
+
+  it("stays within disks that nobody enlarges, and the cluster makes progress", function()
+    local app = assert(apps.load "examples/kv")
+    local refused = 0
+    for seed = 1, SEEDS // 3 do
+      local clients = workload.new(app:scenario())
+      local options = { bundle = app.bundle, seed = seed }
+      clients:attach(options)
+      options.small_disks, options.disk_bytes = true, 32768 + (#app.bundle + 1500) * 17 // 8
+      local ended = options.ended
+      options.ended = function(operation)
+        if operation.error and operation.error.code == "state_full" then refused = refused + 1 end
+        return ended(operation)
+      end
+      local result = core.run(options)
+      local violation = result.violation or clients:judge()
+      assert.is_nil(violation, violation and ("seed %d: %s: %s"):format(seed, violation.invariant, violation.detail))
+    end
+    assert.is_true(refused > 0)
+  end)
 end)

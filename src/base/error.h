@@ -41,7 +41,7 @@
     X(IDEMPOTENCY_CONFLICT, 25, "idempotency_conflict", 409, DEFINITE, "this key or sequence was used for another request: that one stands, and this one was not done") \
     X(COMMIT_UNKNOWN,       27, "commit_unknown",       507, UNKNOWN,  "the disk is full, but other nodes may have stored the command: it may or may not have been done") \
     X(MEMBERSHIP_DENIED,    30, "membership_denied",    403, DEFINITE, "the membership policy does not allow it, or no majority would be left") \
-    X(STATE_FULL,           31, "state_full",           507, DEFINITE, "the state has reached state_bytes_max: nothing was changed") \
+    X(STATE_FULL,           31, "state_full",           507, DEFINITE, "the state has reached state_bytes_max, or the size that the disks allow: nothing was changed") \
     X(FORBIDDEN,            32, "forbidden",            403, DEFINITE, "this needs another role")
 
 /* The errors within a node, between nodes, and of the command line: name, number, code, the error that a client sees

@@ -9,7 +9,8 @@
  *                             empty; committed, an index that is known to be committed; last_index and last_term, the
  *                             end of the log or else of the snapshot; snapshot = { index, term, size, state_hash };
  *                             servers, outgoing and servers_index, from the newest configuration; exposed, which
- *                             is true if other users can read the data; and volatile, as from store_why_volatile.
+ *                             is true if other users can read the data; volatile, as from store_why_volatile; and
+ *                             disk = { free, total, needed }: the bytes that the node has or can get, and needs.
  *   folder:entries(first, last, take, backwards, with_bytes)
  *                             Calls take(entry) for each entry of the log, until it returns true. An entry has index,
  *                             term, type, time_ms, chain; session and sequence, or key; payload, of a command
@@ -122,6 +123,17 @@ static struct folder *check_folder(lua_State *L)
 
 /* ---- the folder ---- */
 
+static void set_disk(lua_State *L, const struct store_overview *overview)
+{
+    struct store_space space;
+    if (!overview->has[STORE_META_SNAPSHOT] || !store_measure(overview->folder, &space)) return;
+    lua_createtable(L, 0, 3);
+    set_u64(L, "free", space.free_bytes);
+    set_u64(L, "total", space.free_bytes + space.log_bytes + space.snapshot_bytes);
+    set_u64(L, "needed", host_disk_needed(overview->meta.snapshot.size, STORE_OVERHEAD_BYTES));
+    lua_setfield(L, -2, "disk");
+}
+
 static int about(lua_State *L)
 {
     const struct folder *folder = check_folder(L);
@@ -155,6 +167,7 @@ static int about(lua_State *L)
         set_hex(L, "state_hash", overview->meta.snapshot.state_hash);
         lua_setfield(L, -2, "snapshot");
     }
+    set_disk(L, overview);
     set_configuration(L, &folder->members);
     set_u64(L, "servers_index", folder->members_index);
     return 1;

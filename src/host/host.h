@@ -82,6 +82,24 @@ struct host_snapshot_report {
     struct raft_payload bytes; /* READ: 1 to max_bytes; owned by the caller */
 };
 
+/* A measurement of the node's disk, in bytes. */
+struct host_disk {
+    uint64_t free_bytes;
+    uint64_t log_bytes;      /* the files of the log, with the space that is unused in them */
+    uint64_t snapshot_bytes; /* all snapshot files, finished or not */
+    uint64_t overhead_bytes; /* the most that the log takes beyond its entries */
+};
+
+/* What the owner deletes before it measures the disk. */
+struct host_release {
+    bool spare;                /* the history, and files that are only kept to be used again */
+    bool incoming;             /* a snapshot that was received in part */
+    raft_index backups_before; /* snapshots before this index that only backups read; those backups fail */
+};
+
+/* Returns the disk space that a node needs for snapshots of this size (core/space.h). */
+uint64_t host_disk_needed(uint64_t snapshot_bytes, uint64_t overhead_bytes);
+
 /* What the comparison of states has shown (replica/README.md). Only a consistent node answers from its state. */
 enum host_consistency {
     HOST_CONSISTENT,
@@ -111,6 +129,9 @@ struct host_ports {
     void (*log_read)(void *context, uint64_t token, raft_index first, raft_index last, size_t max_bytes);
     /* Starts a job on snapshot files, which completes with host_snapshot_done. */
     void (*snapshot)(void *context, const struct host_snapshot_job *job);
+    /* Measures the disk after all writes and jobs given so far, and completes with host_disk_measured. One measurement
+     * is pending at most. Null means that the node does not plan its disk. */
+    void (*measure_disk)(void *context, const struct host_release *release);
 
     /* These send to a peer, best effort; arguments are borrowed for the call. A forwarded request arrives at most once,
      * and only at the process it was sent to, because a command must not be done twice. For a request that was
@@ -118,7 +139,7 @@ struct host_ports {
     void (*send)(void *context, const struct raft_message *message); /* to message->to */
     void (*forward)(void *context, const struct raft_id *to, uint64_t request_id, const struct request *request);
     void (*forward_reply)(void *context, const struct raft_id *to, uint64_t request_id, const struct reply *reply);
-    /* Sends a msgpack map that compares or repairs states. It arrives at the peer's host_receive_state_note. */
+    /* Sends a msgpack map about states or disks. It arrives at the peer's host_receive_state_note. */
     void (*send_state_note)(void *context, const struct raft_id *to, struct slice note);
     /* Asks the leader for a clock entry (requests/live.c). It arrives at host_receive_clock_request, without a reply.
      */
@@ -217,6 +238,7 @@ void host_bootstrapped(struct host *host, enum error_code code, const struct err
 void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries, size_t count,
                    enum error_code code, const struct error *error);
 void host_snapshot_done(struct host *host, const struct host_snapshot_report *report);
+void host_disk_measured(struct host *host, const struct host_disk *disk); /* null: the disk cannot be measured */
 
 /* ---- the background ---- */
 void host_background_done(struct host *host);

@@ -122,9 +122,10 @@ void listener_close(struct node *node);
 /* The first four are described in struct server_ports. */
 struct backup *backup_begin(void *node, const struct request *options, backup_answer *answer, void *context,
                             struct error *error);
-bool backup_is_busy(const struct backup *backup); /* an answer is still to come; null is allowed */
-void backup_next(struct backup *backup);          /* not while it is busy */
-void backup_end(struct backup *backup);           /* null is allowed */
+bool backup_is_busy(const struct backup *backup);         /* an answer is still to come; null is allowed */
+void backup_next(struct backup *backup);                  /* not while it is busy */
+void backup_end(struct backup *backup);                   /* null is allowed */
+void backups_unpin(struct node *node, raft_index before); /* Backups of older snapshots fail once those are deleted. */
 bool backups_own(uint64_t token); /* is this the token of a read for a backup? Then backups_read takes the report */
 void backups_read(struct node *node, const struct host_snapshot_report *report);
 

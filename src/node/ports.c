@@ -37,6 +37,18 @@ static void snapshot(void *context, const struct host_snapshot_job *job)
     snapshot_thread_submit(((struct node *)context)->snapshot_thread, job);
 }
 
+static void disk_measured(void *context, const struct host_disk *disk)
+{
+    host_disk_measured(((struct node *)context)->host, disk);
+}
+
+static void measure_disk(void *context, const struct host_release *release)
+{
+    struct node *node = context;
+    backups_unpin(node, release->backups_before);
+    snapshot_thread_measure(node->snapshot_thread, release, disk_measured);
+}
+
 /* ---- time ---- */
 
 static void timer_fired(uv_timer_t *handle);
@@ -136,6 +148,7 @@ struct host_ports ports_for_host(struct node *node)
         .bootstrap = bootstrap,
         .log_read = log_read,
         .snapshot = snapshot,
+        .measure_disk = measure_disk,
         .send = peers_send,
         .forward = peers_forward,
         .forward_reply = peers_forward_reply,

@@ -23,6 +23,13 @@
 
 struct raft; /* one server's core */
 
+/* How much a server keeps of what its newest snapshot replaces. The owner lowers this when disk space is short. */
+enum raft_keep {
+    RAFT_KEEP_TRAILING, /* trailing_entries, and what a follower needs during and after the transfer of a snapshot */
+    RAFT_KEEP_NEEDED,   /* the same, but only while a follower that answers lacks an entry of the snapshot */
+    RAFT_KEEP_NOTHING,  /* such a follower gets the newest snapshot */
+};
+
 struct raft_settings {
     uint64_t election_timeout_us; /* each timeout is drawn between this and twice this */
     uint64_t heartbeat_us;
@@ -37,7 +44,8 @@ struct raft_settings {
     size_t snapshot_chunk_bytes; /* of a snapshot in one message */
     size_t snapshot_window;      /* chunks in flight per follower */
     size_t trailing_entries;     /* kept in the log before a snapshot's end, for slow followers */
-    uint64_t slow_write_us;      /* a disk that takes this long for a write may be too slow to lead; 0: no disk is */
+    enum raft_keep keep;
+    uint64_t slow_write_us; /* a disk that takes this long for a write may be too slow to lead; 0: no disk is */
 };
 
 /* ---- events ---- */

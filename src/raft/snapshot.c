@@ -11,6 +11,8 @@
  * - a snapshot that is being sent, however many newer ones are taken, so that sending completes under load (bug 32);
  * - the log after such a snapshot, until its receiver has caught up by appends or is gone. Otherwise it would need the
  *   next one.
+ *
+ * A disk that is short of space cannot afford these exceptions (enum raft_keep).
  */
 #include "raft/core.h"
 #include "raft/snapshot_meta.h"
@@ -96,6 +98,25 @@ enum error_code raft_snapshot_taken(struct raft *raft, const struct raft_event *
     return ERROR_OK;
 }
 
+static bool keeps_trailing(const struct raft *raft, raft_index newest)
+{
+    if (raft->settings.keep != RAFT_KEEP_NEEDED) return raft->settings.keep == RAFT_KEEP_TRAILING;
+    for (size_t i = 0; i < raft->peers.count; i++) {
+        const struct raft_peer *peer = &raft->peers.peers[i];
+        if (peer->match < newest && !raft_peer_gone(raft, peer)) return true;
+    }
+    return false;
+}
+
+/* Once the follower answers a probe, it is offered the newest snapshot. */
+static void keep_nothing_for(struct raft_peer *peer, raft_index newest)
+{
+    peer->returning = false;
+    if (peer->progress != RAFT_SNAPSHOT || peer->sending.index == newest) return;
+    raft_peer_restart(peer, RAFT_PROBE, peer->match + 1);
+    peer->paused = true;
+}
+
 /* Emits COMPACT when something is no longer needed. What is applied is durable: no such entry is being written. */
 void raft_compact(struct raft *raft)
 {
@@ -104,9 +125,11 @@ void raft_compact(struct raft *raft)
     raft_index keep_from = raft->snapshots.keep_from;
     raft_index up_to = newest->index > trailing ? newest->index - trailing : 0;
     if (keep_from > up_to + 1) up_to = raft_min(keep_from - 1, newest->index);
+    if (!keeps_trailing(raft, newest->index)) up_to = newest->index;
     raft_index from = newest->index;
     for (size_t i = 0; i < raft->peers.count; i++) {
         struct raft_peer *peer = &raft->peers.peers[i];
+        if (raft->settings.keep == RAFT_KEEP_NOTHING) keep_nothing_for(peer, newest->index);
         if (peer->progress == RAFT_SNAPSHOT) {
             up_to = raft_min(up_to, peer->sending.index);
             from = raft_min(from, peer->sending.index);

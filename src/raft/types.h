@@ -54,9 +54,11 @@ enum raft_entry_type {
 #define RAFT_ENTRY_TYPES 10
 
 /* Flags of an entry (frozen bits). */
-#define RAFT_ENTRY_KEYED      1 /* COMMAND: (session, sequence) is the hash of an idempotency key */
-#define RAFT_ENTRY_PROVENANCE 2 /* COMMAND, SESSION: `provenance` is stored. Without this flag it is all zero */
-#define RAFT_ENTRY_RECOVERY   4 /* CONFIGURATION: `moonclave repair recover` wrote it; entries may be lost here */
+#define RAFT_ENTRY_KEYED      1  /* COMMAND: (session, sequence) is the hash of an idempotency key */
+#define RAFT_ENTRY_PROVENANCE 2  /* COMMAND, SESSION: `provenance` is stored. Without this flag it is all zero */
+#define RAFT_ENTRY_RECOVERY   4  /* CONFIGURATION: `moonclave repair recover` wrote it; entries may be lost here */
+#define RAFT_ENTRY_NO_GROWTH  8  /* disk space is short: neither this entry nor its timers may make the state larger */
+#define RAFT_ENTRY_FEW_KEYS   16 /* disk space may become short: old idempotency keys are forgotten early */
 
 /* A payload: bytes within a blob that keeps them alive. Copying the struct does not take a reference. */
 struct raft_payload {

@@ -132,6 +132,8 @@ struct sim_options {
     unsigned clients;         /* 0: drawn, 1 to 20 */
     uint64_t safety_us;       /* virtual length of the safety phase; 0: drawn */
     uint64_t state_bytes_max; /* the cluster's setting; 0: no limit */
+    bool small_disks;         /* the model's disks are hardly larger than the nodes need; false: drawn */
+    uint64_t disk_bytes;      /* with small_disks: the size of the smallest one, which nobody enlarges; 0: drawn */
     enum sim_disk_kind disk;
     enum sim_policy policy;
     const struct sim_workload *workload; /* null: the extension's (extension.h) */
@@ -173,6 +175,7 @@ struct sim_options {
     X(request_votes) X(pre_votes) X(votes_granted) X(votes_refused) X(appends) X(heartbeats) \
     X(append_ok) X(append_conflicts) \
     X(persists) X(persisted_entries) X(truncations) X(log_reads) X(refusals) X(snapshot_refusals) X(disk_errors) \
+    X(small_disk_trims) X(small_disk_evictions) X(small_disk_refusals) \
     X(lost_writes)      /* noted, not durable when the node crashed */ \
     X(kept_writes)      /* durable when the node crashed, not reported */ \
     X(hellos) X(hellos_refused) X(resets) X(leaders_gone) X(leaders_thought_gone) \

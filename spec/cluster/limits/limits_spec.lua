@@ -2,6 +2,7 @@
 -- limit and sees the error with the way out, and then leaves the limit again while the node keeps running.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local shim = require "support.shim"
 local sockets = require "support.sockets"
 
 local APP = [[
@@ -180,6 +181,18 @@ describe("the limit", function()
     self:warns()
     self:set "command_steps_max=1000000"
     succeeds(self:query("spin", "steps=110000"))
+  end)
+
+  -- spec/cluster/storage/disk_space_spec.lua has real file systems of a small size.
+  scenario("disk", { wrap = shim.wrap, flags = { "--heartbeat-ms=10" } }, function(self)
+    succeeds(self:command("put", '{"key":"a","size":1000}'))
+    shim.set(self.c, self.node, { free_mib = 3 })
+    self:warns()
+    self:refuses(507, self:command("put", '{"key":"b","size":1000}'))
+    succeeds(self:command("put", '{"key":"a"}'))
+    shim.set(self.c, self.node, {})
+    self:is_quiet()
+    succeeds(self:command("put", '{"key":"b","size":1000}'))
   end)
 
   scenario("idempotency_keys", { flags = { "--idempotency-bytes-max=10000" } }, function(self)

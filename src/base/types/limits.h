@@ -26,6 +26,7 @@
     X(COMMAND_SIZE,     "command_size",     NODE,    BYTES, "the size of one command or query", "Send the data in several commands" OR_RAISE(entry_bytes_max)) \
     X(COMMAND_STEPS,    "command_steps",    CLUSTER, COUNT, "the Lua instructions of one command or query", "Do the work in several calls" OR_RAISE(command_steps_max)) \
     X(CONNECTIONS,      "connections",      NODE,    COUNT, "client connections", "Close unused connections" OR_RAISE(clients_max)) \
+    X(DISK,             "disk",             NODE,    BYTES, "disk space for two snapshots and the log", "Delete what is not needed, or give the node more disk space") \
     X(IDEMPOTENCY_KEYS, "idempotency_keys", CLUSTER, BYTES, "idempotency keys within their minimum time", "Lower idempotency_min_ms" OR_RAISE(idempotency_bytes_max)) \
     X(LIVE_RESULTS,     "live_results",     NODE,    BYTES, "the results of live queries", "Follow fewer or smaller queries" OR_RAISE(client_memory_max)) \
     X(RESULT_SIZE,      "result_size",      CLUSTER, BYTES, "the size of one string or result", "Handle the data in smaller pieces" OR_RAISE(block_bytes_max)) \

@@ -25,6 +25,7 @@ struct machine_entry {
     uint64_t seed;         /* for ctx.random() and math.random */
     uint64_t session;      /* 0: none */
     uint64_t sequence;
+    bool no_growth; /* disk space is short: what makes the state larger is refused with STATE_FULL */
 };
 
 /* The version numbers in the app's code; 0: none. */

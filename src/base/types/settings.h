@@ -34,6 +34,7 @@
     X(snapshot_idle_entries,   10000, 1, 1000000000, "entries", NODE, true, "an idle or stopping node takes a snapshot when a start would replay this many entries, and one per 2 KiB of the last snapshot") \
     X(trailing_entries,        10000, 0, 1000000000, "entries", NODE, true, "log entries kept after a snapshot, so that a slow follower can catch up without the snapshot") \
     X(trailing_bytes,          67108864, 0, 1099511627776, "bytes", NODE, true, "approximate maximum size of the trailing entries") \
+    X(history_bytes,           67108864, 0, 1099511627776, "bytes", NODE, true, "disk space that an idle node may take beyond three times its snapshot; above this it deletes its history and trailing entries") \
     X(snapshot_chunk_bytes,    262144, 1, 8388608, "bytes", NODE, true, "size of the chunks in which a snapshot is sent to a follower") \
     X(snapshot_window,         8, 1, 1024, "messages", NODE, true, "maximum number of snapshot chunks in flight to one follower") \
     X(disk_retry_ms,           500, 1, 60000, "ms", NODE, true, "how often a write is retried while the disk is full") \

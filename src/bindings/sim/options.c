@@ -215,6 +215,8 @@ static void read_plain_options(lua_State *L, struct sim_options *options)
         {"clients", AT(clients)},
         {"duration_us", AT(safety_us)},
         {"state_bytes_max", AT(state_bytes_max)},
+        {"small_disks", AT(small_disks)},
+        {"disk_bytes", AT(disk_bytes)},
         {"steps", AT(steps_max)},
         {"outcome_only", AT(outcome_only)},
         {"poison", AT(poison)},

@@ -13,6 +13,7 @@
 
 #include "base/msgpack/mp.h"
 #include "base/random.h"
+#include "host/core/space.h"
 #include "host/core/waiters.h"
 #include "host/host.h"
 #include "raft/entry.h"
@@ -133,6 +134,7 @@ struct host {
     struct buffer scratch; /* the reply, event, note or payload that is being written */
     struct stop stop;
     struct monitor monitor;
+    struct space space;
     struct host_counters counters;
 
     /* The state of the other folders. Each folder uses only its own state and that of the folders before it. */

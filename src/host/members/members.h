@@ -48,6 +48,7 @@ struct member {
     struct peer_info info;
     bool release_warned, clock_off; /* a warning about its Lua release or its clock was logged */
     struct comparison comparison;
+    uint64_t disk_bytes, disk_us; /* the space that it has or can get, and when it said so (disks.c); 0: never */
 
     /* Only a leader uses these. */
     uint64_t contact_us; /* its last answer, or else when the leader began to wait for one */
@@ -162,6 +163,15 @@ void loss_check(struct host *host, struct member *member); /* A leader compares 
 void clocks_turn(struct host *host);
 void clocks_on_append(struct host *host, const struct raft_message *message);
 void clocks_on_result(struct host *host, const struct raft_message *message); /* Takes an APPEND_RESULT. */
+
+/* ---- disks.c ---- */
+void disks_turn(struct host *host);
+uint64_t disks_wakes_us(const struct host *host);
+void disks_measured(struct host *host, const struct host_disk *disk);
+void disks_on_note(struct host *host, struct member *member, struct slice note);
+/* Returns false if the disk has no space for what the message brings, so that it must be dropped. An append may be
+ * copied to `shortened` without its entries instead; *message then points to that copy. */
+bool disks_admit(struct host *host, const struct raft_message **message, struct raft_message *shortened);
 
 /* ---- compare.c ---- */
 bool compare_turn(struct host *host);

@@ -3,6 +3,9 @@
 
 #include "base/memory.h"
 
+#define SMALL_COMMAND_BYTES 1024 /* larger commands are refused when no snapshot fits */
+#define TERMS_PENDING       16   /* a disk is large if it holds the uncommitted entries of so many leaders in a row */
+
 /* A halted node cannot learn what became of a command, nor reach the index that a query needs. If these requests
  * waited, they would fill the limit and keep out the operator who wants to skip the entry. */
 static void refuse_all(struct host *host)
@@ -33,7 +36,7 @@ static void describe(struct raft_entry *entry, const struct waiter *waiter)
     entry->payload = waiter->body;
 }
 
-/* Makes entries for the first waiters, as many as fit. */
+/* Makes entries for the first waiters, as many as fit into uncommitted_bytes_max. */
 static size_t gather(struct host *host)
 {
     size_t limit = host->settings.uncommitted_bytes_max, before = raft_uncommitted_bytes(host->raft);
@@ -48,11 +51,67 @@ static size_t gather(struct host *host)
     return count;
 }
 
+/* Returns how many of these entries the disk has room for. On any node but a leader, the core refuses them.
+ *
+ * No snapshot frees uncommitted entries, and followers cannot leave them out. So these must fit on the smallest disk.
+ * Unless that is large, a new leader first commits what it has inherited. */
+static size_t fit_disk(struct host *host, const struct raft_entry *entries, size_t count)
+{
+    struct space *space = &host->space;
+    if (!space->known || host->role != RAFT_LEADER) return count;
+    uint64_t pending = raft_uncommitted_bytes(host->raft), bytes = pending;
+    count = space_admit(space, entries, count, pending);
+    if (space->pending_max / TERMS_PENDING >= host->settings.uncommitted_bytes_max) return count;
+    if (host->apply->term != host->term) return 0;
+    for (size_t i = 0; i < count; i++) {
+        bytes += raft_entry_size(&entries[i]);
+        if (bytes > space->pending_max && (i > 0 || pending > 0)) return i;
+    }
+    return count;
+}
+
+/* Checks only the first command, because many may be waiting. */
+static bool must_wait(struct host *host)
+{
+    struct raft_entry first = {0};
+    describe(&first, host->waiters.lists[WAITER_COMMAND].first);
+    return fit_disk(host, &first, 1) == 0;
+}
+
+/* Each entry that is not applied yet may add its bytes to the state. Idempotency keys are in snapshots too, and would
+ * fill any small disk in the end. So the old ones give way long before the state has to. */
+static void mark_growth(struct host *host, size_t count)
+{
+    const struct space *space = &host->space;
+    if (!space->known) return;
+    uint64_t size = space->high + raft_uncommitted_bytes(host->raft);
+    for (size_t i = 0; i < count; i++) {
+        struct raft_entry *entry = &host->batch->entries[i];
+        size += raft_entry_size(entry);
+        if (size > space->size_max / 2) entry->flags |= RAFT_ENTRY_FEW_KEYS;
+        if (size > space->size_max) entry->flags |= RAFT_ENTRY_NO_GROWTH;
+    }
+}
+
+/* Without a snapshot the log only grows. The space that is left is kept for deletes, which are small. */
+static void refuse_large(struct host *host)
+{
+    struct waiter *next;
+    for (struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first; waiter != NULL; waiter = next) {
+        next = waiter->next;
+        if (waiter->body.bytes.size <= SMALL_COMMAND_BYTES || waiter->uncertain) continue;
+        answer_later(host, waiter, ERROR_DISK_FULL,
+                     "the disks have no space for the next snapshot, so commands of more than 1 KiB are refused: free "
+                     "some space, or delete data with smaller commands");
+    }
+}
+
 static enum error_code propose_batch(struct host *host, size_t count)
 {
     struct raft_event event = {.type = RAFT_EVENT_PROPOSE};
     uint64_t time_ms = clock_ms(host);
     for (size_t i = 0; i < count; i++) host->batch->entries[i].time_ms = time_ms;
+    mark_growth(host, count);
     event.propose.entries = host->batch->entries;
     event.propose.entry_count = count;
     enum error_code code = host_step(host, &event);
@@ -93,28 +152,34 @@ static void batch_refused(struct host *host, size_t count, enum error_code code)
     }
 }
 
-/* One batch, up to the limit of uncommitted bytes. If not even one command fits, all are refused. */
-static void propose_commands(struct host *host)
+/* One batch, up to the limit of uncommitted bytes. If not even one command fits, all are refused. Returns false if
+ * the commands must wait for disk space. */
+static bool propose_commands(struct host *host)
 {
+    if (must_wait(host)) return false;
     size_t count = gather(host);
     if (count == 0) {
         batch_refused(host, host->waiters.lists[WAITER_COMMAND].count, ERROR_OVERLOADED);
-        return;
+        return true;
     }
+    count = fit_disk(host, host->batch->entries, count); /* at least the first one */
     enum error_code code = propose_batch(host, count);
-    if (host->dead) return;
+    if (host->dead) return false;
     if (code == ERROR_OK) {
         batch_accepted(host, count);
     } else {
         batch_refused(host, count, code);
     }
+    return true;
 }
 
 void propose_turn(struct host *host)
 {
     if (!host_runs(host)) return;
     if (host->skips->halted) refuse_all(host);
-    while (host->waiters.lists[WAITER_COMMAND].count > 0 && host_runs(host)) propose_commands(host);
+    if (host->space.known && host->space.stuck) refuse_large(host);
+    bool more = true;
+    while (more && host->waiters.lists[WAITER_COMMAND].count > 0 && host_runs(host)) more = propose_commands(host);
 }
 
 enum error_code propose_one(struct host *host, enum raft_entry_type type, struct slice payload)
@@ -135,7 +200,10 @@ void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type 
         divergence_refuse(host, waiter);
         return;
     }
-    enum error_code code = propose_one(host, type, payload);
+    /* A skip and a restore must go on, because no snapshot is taken until they are done. */
+    const struct raft_entry entry = {.payload = {.bytes = payload}};
+    bool waits = type != RAFT_SKIP && type != RAFT_RESTORE && fit_disk(host, &entry, 1) == 0;
+    enum error_code code = waits ? ERROR_UNAVAILABLE : propose_one(host, type, payload);
     if (host->dead) return;
     if (code == ERROR_OK) {
         waiter_drop_body(waiter);

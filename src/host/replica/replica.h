@@ -236,6 +236,7 @@ struct snapshots {
 
 bool snapshot_turn(struct host *host);
 void snapshot_note(struct host *host, const struct raft_entry *entry); /* Counts the bytes of an applied entry. */
+uint64_t snapshot_weight(const struct host *host); /* Returns the memory of all that a snapshot holds, in bytes. */
 void snapshot_ask(struct host *host, struct waiter *waiter); /* Answers once a snapshot has the present state. */
 void snapshot_abandon(struct host *host);     /* Ends an unfinished snapshot, audit or repair, if there is one. */
 bool snapshots_idle(const struct host *host); /* No snapshot is being taken, installed or restored. */

@@ -136,6 +136,7 @@ static void restored(struct host *host)
     settle_waiters(host, restore->meta.index);
     if (!restore->no_app) app_runs(host);
     timers_update(host);
+    host->space.sample = (struct space_sample){restore->meta.size, snapshot_weight(host)};
 }
 
 static void feed(struct host *host, struct slice bytes)

@@ -7,6 +7,7 @@
  * bytes are made in slices, one per turn, while entries are applied, and only a few writes are pending at a time.
  *
  * An idle or stopping node has time to spare. It takes a snapshot as soon as that costs less than replaying the log.
+ * The disk plan (core/space.h) may ask for a snapshot earlier, or put off one that does not fit.
  */
 #include "host/replica/replica.h"
 
@@ -81,19 +82,22 @@ static bool shortens_start(const struct host *host)
     return host->apply->applied >= host->snapshots->index + min;
 }
 
-/* Measures the load while a snapshot would shorten the next start. Returns true at the end of an idle period. */
+/* Measures the load for the disk plan, and while a snapshot would shorten the next start. Returns true if it would, at
+ * the end of an idle period. */
 static bool check_idle(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
-    if (!shortens_start(host)) {
+    if (!shortens_start(host) && !host->space.known) {
         snapshots->check_us = 0;
         return false;
     }
+    bool few = host->apply->applied - snapshots->checked_index <= IDLE_ENTRIES;
+    if (!few) host->space.idle = false;
     if (host->now_us < snapshots->check_us) return false;
-    bool idle = snapshots->check_us != 0 && host->apply->applied - snapshots->checked_index <= IDLE_ENTRIES;
+    bool idle = host->space.idle = snapshots->check_us != 0 && few;
     snapshots->check_us = host->now_us + timeouts_us(host, IDLE_TIMEOUTS);
     snapshots->checked_index = host->apply->applied;
-    return idle;
+    return idle && shortens_start(host);
 }
 
 /* A stopping node does not wait for a long entry, which holds up snapshots. */
@@ -110,6 +114,8 @@ static bool is_due(const struct host *host, bool idle)
     if (host->waiters.lists[WAITER_SNAPSHOT].count > 0) return true;
     if (host->now_us < snapshots->again_us) return false;
     if (host->now_us < host->divergence->serving.until_us) return false; /* another node is fetching the newest one */
+    if (host->space.known && !host->space.may_snapshot) return false;
+    if (host->space.known && host->space.wants_snapshot) return true;
     if (host->divergence->serving.min_index > snapshots->index &&
         host->apply->applied >= host->divergence->serving.min_index)
         return true;
@@ -141,6 +147,9 @@ void snapshot_open(struct host *host)
     snapshots->token = ++host->apply->tokens | APPLY_TOKEN;
     snapshots->given = 0;
     snapshots->begun_bytes = snapshots->log_bytes;
+    host->space.begun = (struct space_sample){host->space.high, snapshot_weight(host)};
+    host->space.written = 0;
+    host->space.taking = true;
     snapshots->begun_app = host->system->app_hash;
     snapshots->begun_ms = system_now_ms(host->system);
     for (struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL; waiter = waiter->next)
@@ -174,6 +183,8 @@ static void give_piece(struct host *host)
     struct raft_payload bytes = payload_copy(buffer_slice(&snapshots->piece));
     buffer_clear(&snapshots->piece);
     snapshots->given++;
+    host->space.written += bytes.bytes.size;
+    host->space.unmeasured.snapshots += bytes.bytes.size;
     job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_WRITE, .token = snapshots->token, .bytes = bytes});
     blob_unref(bytes.blob);
 }
@@ -196,6 +207,18 @@ static void finish(struct host *host)
         &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_FINISH, .token = snapshots->token, .meta = snapshots->meta});
 }
 
+static void refused(struct host *host, enum error_code code);
+
+/* The snapshot ends before it fills the disk, so that the log can still be written. It is tried again once the part
+ * that was encoded would fit. */
+static void give_up(struct host *host)
+{
+    struct space *space = &host->space;
+    uint64_t size = space->written + host->snapshots->piece.size;
+    if (size > space->low) space->sample = (struct space_sample){size, space->begun.weight};
+    refused(host, ERROR_DISK_FULL);
+}
+
 /* Returns true if there is more to write at once. */
 static bool write_slice(struct host *host)
 {
@@ -204,6 +227,10 @@ static bool write_slice(struct host *host)
     uint64_t hash = snapshots->meta.state_hash;
     if (!more && snapshots->machine_open && audit_sum(host, hash) != hash) {
         divergence_damaged(host);
+        return false;
+    }
+    if (!space_fits(&host->space, host->space.written + snapshots->piece.size, host->space.written)) {
+        give_up(host);
         return false;
     }
     if (snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES) || !more)
@@ -230,6 +257,14 @@ bool snapshot_turn(struct host *host)
             snapshot_open(host);
     }
     return snapshots->stage == SNAPSHOT_WRITING && snapshots->given < AHEAD && write_slice(host);
+}
+
+uint64_t snapshot_weight(const struct host *host)
+{
+    const struct sessions *sessions = &host->system->sessions;
+    uint64_t weight = sessions->bytes + keys_bytes(&sessions->keys);
+    if (host->apply->app_loaded && host->machine.bytes != NULL) weight += host->machine.bytes(host->machine.context);
+    return weight + state_bytes(host->system->tree);
 }
 
 /* Takes a sample after each 32nd part of trailing_bytes, which is precise enough for keep_from. */
@@ -334,6 +369,7 @@ void snapshot_chunk(struct host *host, const struct raft_effect *effect)
         chunk.max_bytes = effect->chunk.max_bytes;
     else
         chunk.bytes = effect->chunk.bytes;
+    host->space.unmeasured.snapshots += chunk.bytes.bytes.size;
     if (reads && !divergence_allows_send(host, chunk.meta.index))
         chunk.meta.index = UINT64_MAX; /* the read fails, and the core retries */
     job(host, &chunk);
@@ -380,6 +416,7 @@ static void install_reported(struct host *host, const struct host_snapshot_repor
     struct raft_event event = {.type = RAFT_EVENT_SNAPSHOT_FAILED};
     if (report->code == ERROR_OK) {
         event.type = RAFT_EVENT_SNAPSHOT_INSTALLED;
+        host->space.offered = 0;
         host->skips->count = 0; /* the log is empty now */
         restore_begin(host, &snapshots->incoming);
         monitor_snapshot(host, EVENT_SNAPSHOT_INSTALLED, snapshots->incoming.index, 0);
@@ -393,6 +430,7 @@ static void install_reported(struct host *host, const struct host_snapshot_repor
 /* Answers the requests for this snapshot. */
 static void answer_waiters(struct host *host, enum error_code code)
 {
+    static const char full[] = "this node's disk has no space for a snapshot: free some space, or use another node";
     static const char busy[] = "too many snapshots are being sent to other nodes: try again later";
     struct snapshots *snapshots = host->snapshots;
     struct waiter *next;
@@ -402,7 +440,7 @@ static void answer_waiters(struct host *host, enum error_code code)
         if (code == ERROR_OK)
             answer_snapshot(host, waiter);
         else
-            answer_error(host, waiter, code, code == ERROR_DISK_FULL ? NULL : busy);
+            answer_error(host, waiter, code, code == ERROR_DISK_FULL ? full : busy);
     }
 }
 
@@ -435,6 +473,7 @@ static void taken(struct host *host, uint64_t size)
     snapshots->size = size;
     snapshots->log_bytes -= snapshots->begun_bytes;
     snapshots->taken++;
+    host->space.sample = (struct space_sample){size, host->space.begun.weight};
     snapshots->newest_app = snapshots->begun_app;
     snapshots->newest_ms = snapshots->begun_ms;
     buffer_clear(&snapshots->newest);

@@ -17,6 +17,8 @@ static void on_persist(struct host *host, const struct raft_effect *effect)
         clock_note(host, effect->persist.entries[effect->persist.entry_count - 1].time_ms);
     host->persist_given = effect->persist.sequence;
     skips_persisted(host, &effect->persist);
+    for (size_t i = 0; i < effect->persist.entry_count; i++)
+        host->space.unmeasured.log += raft_entry_size(&effect->persist.entries[i]);
     monitor_write_started(host);
     host->ports.persist(host->ports.context, &effect->persist);
 }

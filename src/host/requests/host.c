@@ -63,6 +63,7 @@ static void arm_timer(struct host *host)
     at_us = sooner(at_us, host->snapshots->check_us);
     at_us = sooner(at_us, host->requests->due_us);
     at_us = sooner(at_us, sooner(live_wakes_us(host), long_wakes_us(host)));
+    at_us = sooner(at_us, disks_wakes_us(host));
     if (host->stop.stage == STOP_DONE) at_us = 0;
     if (host->dead || at_us == host->requests->timer_us) return;
     host->requests->timer_us = at_us;
@@ -164,6 +165,14 @@ void host_background_done(struct host *host)
     leave(host);
 }
 
+void host_disk_measured(struct host *host, const struct host_disk *disk)
+{
+    if (!enter(host)) return;
+    host_now(host);
+    disks_measured(host, disk);
+    leave(host);
+}
+
 /* ---- the network ---- */
 
 void host_hello(struct host *host, struct hello *hello)
@@ -222,7 +231,9 @@ void host_receive(struct host *host, const struct identity *from, const struct r
     if (!enter(host)) return;
     bool for_us = is_self(host, message->to.text) && strcmp(message->from.text, from->id) == 0;
     if (message->type == RAFT_TIMEOUT_NOW && state_diverged(host)) for_us = false; /* this node does not take over */
-    if (for_us && host_runs(host) && member_may_send(host, from, message->type)) {
+    struct raft_message shortened;
+    if (for_us && host_runs(host) && member_may_send(host, from, message->type) &&
+        disks_admit(host, &message, &shortened)) {
         contact_heard(host, from->id);
         if (message->type == RAFT_READ_INDEX_RESULT)
             host->requests->reads.leader_time_ms = message->read_index_result.time_ms;
@@ -459,6 +470,7 @@ bool host_turn(struct host *host)
     clock_follow(host);
     clocks_turn(host); /* before routing, because a leader takes commands only when it knows the time */
     bootstrap_turn(host);
+    disks_turn(host);
 
     submit_expire(host);
     submit_abandon_proposals(host);

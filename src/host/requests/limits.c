@@ -22,6 +22,7 @@ void host_limits(const struct host *host, struct limits *limits)
     of[LIMIT_COMMAND_MEMORY] = (struct limit_use){limit_peak_get(peaks->memory, now_us), settings->command_memory_max};
     of[LIMIT_COMMAND_SIZE] = (struct limit_use){limit_peak_get(peaks->request, now_us), settings->entry_bytes_max};
     of[LIMIT_COMMAND_STEPS] = (struct limit_use){limit_peak_get(peaks->steps, now_us), settings->command_steps_max};
+    of[LIMIT_DISK] = space_limit(&host->space);
     of[LIMIT_IDEMPOTENCY_KEYS] =
         (struct limit_use){keys_promised_bytes(&host->system->sessions.keys), settings->idempotency_bytes_max};
     of[LIMIT_LIVE_RESULTS] = (struct limit_use){live_bytes(host), live_bytes_max(host)};

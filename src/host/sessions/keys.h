@@ -73,6 +73,7 @@ void keys_add(struct keys *keys, const struct settings *settings, const uint8_t 
 /* Returns whether the key is kept. Its reply is borrowed until the keys change. Completes the index first. */
 bool keys_find(struct keys *keys, const uint8_t name[KEY_NAME_SIZE], struct kept *kept);
 bool keys_full(const struct keys *keys, const struct settings *settings); /* A new key must be refused. */
+void keys_forget_old(struct keys *keys); /* Forgets a slice of the keys that have reached the minimum age. */
 /* Returns whether keys are due to be forgotten, which only another entry can do. */
 bool keys_overdue(const struct keys *keys, const struct settings *settings);
 

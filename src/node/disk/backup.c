@@ -230,6 +230,15 @@ static void history_read(struct backup *backup, const struct host_snapshot_repor
     }
 }
 
+void backups_unpin(struct node *node, raft_index before)
+{
+    for (struct backup *backup = LIST_FIRST(&node->backups); backup != NULL; backup = LIST_NEXT(backup, link)) {
+        if (!backup->pinned || backup->index >= before) continue;
+        snapshot_thread_unpin(node->snapshot_thread, backup->index);
+        backup->pinned = false;
+    }
+}
+
 bool backups_own(uint64_t token)
 {
     return token >> 62 == 1;
@@ -247,7 +256,10 @@ void backups_read(struct node *node, const struct host_snapshot_report *report)
         return;
     }
     if (report->code != ERROR_OK) {
-        answer_bytes(backup, FAILED, report->code, report->error->text);
+        answer_bytes(backup, FAILED, report->code,
+                     backup->pinned ? report->error->text
+                                    : "the node needed the disk space of this backup's snapshot for new writes: read "
+                                      "the backup faster or while less is written, or give the node a larger disk");
         return;
     }
     backup_write(&backup->writer, report->bytes.bytes, &backup->bytes);

@@ -1,22 +1,16 @@
 /* Which snapshots and entries stay as the history. See retention.h. */
 #include "node/disk/retention.h"
 
-#include <sys/statvfs.h>
-
 #define FREE_BYTES     (512u << 20) /* twice what the journal leaves free, so that the history goes first */
 #define SNAPSHOT_BYTES (256u << 20) /* with larger snapshots, the log between three would outgrow the journal */
 
-bool history_check_space(struct history *history, raft_index newest, uint64_t refusals)
+void history_check_space(struct history *history, raft_index newest, uint64_t refusals, uint64_t free_bytes)
 {
     const struct raft_snapshot_meta *meta = store_snapshot_from(history->snapshots, newest);
-    if (history->folder == NULL || meta == NULL) return false;
-    struct statvfs disk;
-    bool had = history->has_space, refused = refusals != history->refusals;
-    bool known = statvfs(history->folder, &disk) == 0 && disk.f_blocks > 0;
-    bool tight = known && (uint64_t)disk.f_bavail * disk.f_frsize < FREE_BYTES + 2 * meta->size;
+    if (history->folder == NULL || meta == NULL) return;
+    bool refused = refusals != history->refusals;
     history->refusals = refusals;
-    history->has_space = !refused && !tight && meta->size <= SNAPSHOT_BYTES;
-    return refused || (had && !history->has_space); /* the refused write may have been the compaction */
+    history->has_space = !refused && free_bytes >= FREE_BYTES + 2 * meta->size && meta->size <= SNAPSHOT_BYTES;
 }
 
 raft_index history_cut(struct history *history, raft_index released)

@@ -22,8 +22,6 @@
 #define PAUSE_FACTOR 4
 #define PAUSE_NS_MAX 200000000u
 
-#define CHECK_INTERVAL_NS 1000000000u /* between two checks of the free space for the history */
-
 struct work {
     STAILQ_ENTRY(work) link;
     struct snapshot_thread *thread;
@@ -36,6 +34,12 @@ struct work {
     struct error error;
     uint64_t offset;
     struct blob *found; /* the bytes that a READ has found */
+
+    /* Only a measurement uses these. */
+    snapshot_thread_measured *measured;
+    struct host_release release;
+    struct host_disk disk;
+    bool disk_known;
 };
 
 STAILQ_HEAD(work_list, work);
@@ -55,7 +59,9 @@ struct snapshot_thread {
     raft_index newest;       /* the snapshot that the node would start from */
     raft_index needed;       /* Raft needs no snapshot before this one */
     struct history history;
-    uint64_t refusals, next_check_ns;
+    uint64_t refusals;
+    uint64_t free_bytes; /* as last measured; UINT64_MAX: not known */
+    bool hurried;        /* space is short, so a snapshot is written without pauses */
     struct buffer scratch;
     uint64_t paused_until_ns; /* no WRITE job runs before this time */
 
@@ -251,6 +257,36 @@ static enum error_code delete_older(struct snapshot_thread *thread, struct work 
     return store_snapshots_forget(thread->snapshots, work->job.meta.index, pins, count, &work->error);
 }
 
+/* ---- measuring ---- */
+
+/* A measurement is also a compaction, so it deletes the snapshots that backups have finished with, and repeats what a
+ * full disk has refused. */
+static enum error_code release_files(struct snapshot_thread *thread, struct work *work)
+{
+    uint64_t refusals = thread->refusals + log_thread_counters(thread->log_thread).store.refusals;
+    history_check_space(&thread->history, thread->newest, refusals, work->release.spare ? 0 : thread->free_bytes);
+    thread->hurried = work->release.spare;
+    work->job.meta.index = thread->needed;
+    choose_cut(thread, work);
+    return work->release.incoming ? store_incoming_discard(thread->snapshots, &work->error) : ERROR_OK;
+}
+
+static enum error_code release_log(struct store *store, struct work *work)
+{
+    enum error_code code = work->release.spare ? store_release_space(store, &work->error) : ERROR_OK;
+    return code != ERROR_OK ? code : compact(store, work);
+}
+
+static enum error_code measure(struct snapshot_thread *thread, struct work *work)
+{
+    enum error_code code = delete_older(thread, work);
+    struct store_space space = {0};
+    work->disk_known = store_measure(thread->history.folder, &space);
+    work->disk = (struct host_disk){space.free_bytes, space.log_bytes, space.snapshot_bytes, STORE_OVERHEAD_BYTES};
+    thread->free_bytes = work->disk_known ? work->disk.free_bytes : UINT64_MAX;
+    return code;
+}
+
 /* ---- lists of work ---- */
 
 static struct work *work_new(struct snapshot_thread *thread, const struct host_snapshot_job *job)
@@ -286,23 +322,6 @@ static struct work *take_first(struct work_list *list)
 
 /* ---- the thread's side ---- */
 
-static void compact_again(struct snapshot_thread *thread)
-{
-    snapshot_thread_submit(
-        thread, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT, .meta = {.index = thread->needed}});
-}
-
-/* Called with the mutex held, and releases it meanwhile. */
-static void check_free_space(struct snapshot_thread *thread)
-{
-    uv_mutex_unlock(&thread->mutex);
-    thread->next_check_ns = uv_hrtime() + CHECK_INTERVAL_NS;
-    if (history_check_space(&thread->history, thread->newest,
-                            thread->refusals + log_thread_counters(thread->log_thread).store.refusals))
-        compact_again(thread);
-    uv_mutex_lock(&thread->mutex);
-}
-
 static struct work *take(struct snapshot_thread *thread)
 {
     uv_mutex_lock(&thread->mutex);
@@ -310,12 +329,10 @@ static struct work *take(struct snapshot_thread *thread)
         const struct work *next = STAILQ_FIRST(&thread->queue);
         uint64_t now_ns = uv_hrtime();
         bool writes = next != NULL && next->job.kind == HOST_SNAPSHOT_WRITE;
-        if (now_ns >= thread->next_check_ns)
-            check_free_space(thread);
-        else if (writes && now_ns < thread->paused_until_ns && !thread->unthrottled)
+        if (writes && now_ns < thread->paused_until_ns && !thread->unthrottled && !thread->hurried)
             uv_cond_timedwait(&thread->has_work, &thread->mutex, thread->paused_until_ns - now_ns);
         else if (next == NULL)
-            uv_cond_timedwait(&thread->has_work, &thread->mutex, CHECK_INTERVAL_NS);
+            uv_cond_wait(&thread->has_work, &thread->mutex);
         else
             break;
     }
@@ -364,7 +381,7 @@ static void complete(struct snapshot_thread *thread, struct work *work)
 {
     uv_mutex_lock(&thread->mutex);
     bool first = STAILQ_EMPTY(&thread->done);
-    thread->counters.waiting--;
+    thread->counters.waiting -= work->measured == NULL;
     thread->counters.refusals += work->code == ERROR_DISK_FULL;
     if (work->code == ERROR_OK) {
         thread->counters.taken += work->job.kind == HOST_SNAPSHOT_FINISH;
@@ -397,8 +414,6 @@ static void run_work(struct snapshot_thread *thread, struct work *work)
 static void thread_main(void *argument)
 {
     struct snapshot_thread *thread = argument;
-    if (thread->history.folder != NULL && thread->newest > 0)
-        compact_again(thread); /* the last process may have left old snapshots */
     for (struct work *work; (work = take(thread)) != NULL;) run_work(thread, work);
 }
 
@@ -420,6 +435,7 @@ struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_th
                                        .has_space = folder != NULL,
                                        .released = store_durable(store)->base.index,
                                        .cut = store_base(store)};
+    thread->free_bytes = UINT64_MAX;
     reset_take(thread);
     STAILQ_INIT(&thread->gathered);
     STAILQ_INIT(&thread->queue);
@@ -461,15 +477,29 @@ void snapshot_thread_free(struct snapshot_thread *thread)
     memory_free(thread);
 }
 
-static void submit(struct snapshot_thread *thread, const struct steps *what, const struct host_snapshot_job *job)
+static void enqueue(struct snapshot_thread *thread, const struct steps *what, struct work *work)
 {
-    struct work *work = work_new(thread, job);
     work->steps = what;
     uv_mutex_lock(&thread->mutex);
     STAILQ_INSERT_TAIL(&thread->queue, work, link);
-    thread->counters.waiting++;
+    thread->counters.waiting += work->measured == NULL;
     uv_cond_signal(&thread->has_work);
     uv_mutex_unlock(&thread->mutex);
+}
+
+static void submit(struct snapshot_thread *thread, const struct steps *what, const struct host_snapshot_job *job)
+{
+    enqueue(thread, what, work_new(thread, job));
+}
+
+void snapshot_thread_measure(struct snapshot_thread *thread, const struct host_release *release,
+                             snapshot_thread_measured *measured)
+{
+    static const struct steps what = {release_files, release_log, measure};
+    struct work *work = work_new(thread, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT});
+    work->release = *release;
+    work->measured = measured;
+    enqueue(thread, &what, work);
 }
 
 void snapshot_thread_submit(struct snapshot_thread *thread, const struct host_snapshot_job *job)
@@ -521,6 +551,8 @@ void snapshot_thread_report(struct snapshot_thread *thread)
 {
     for (struct work *work; (work = take_first(&thread->gathered)) != NULL; work_free(work)) {
         if (work->fatal) thread->events.failed(thread->events.context, &work->error);
+        if (!work->fatal && work->measured != NULL)
+            work->measured(thread->events.context, work->disk_known ? &work->disk : NULL);
         if (work->fatal || work->job.token == 0) continue;
         struct host_snapshot_report report = {
             .kind = work->job.kind,

@@ -22,7 +22,7 @@ struct snapshot_thread_events {
 };
 
 /* Owns the store's snapshots until snapshot_thread_stop. The thread calls `wake` when there are reports to gather.
- * `folder` is where the free space for the history is measured (retention.h); null: no history is kept. */
+ * `folder` is the data folder; null: no history is kept (retention.h), and the disk must not be measured. */
 struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_thread *log_thread, const char *folder,
                                               const struct snapshot_thread_events *events, void (*wake)(void *context),
                                               void *wake_context);
@@ -35,6 +35,12 @@ void snapshot_thread_free(struct snapshot_thread *thread); /* after log_thread_s
 /* Copies the job, and takes a reference to its bytes. */
 void snapshot_thread_submit(struct snapshot_thread *thread, const struct host_snapshot_job *job);
 
+/* Deletes what `release` names, except that the caller must unpin the snapshots of backups. Then measures the disk.
+ * snapshot_thread_report calls `measured` with the context of the events; `disk` is null if its size is not known. */
+typedef void snapshot_thread_measured(void *context, const struct host_disk *disk);
+void snapshot_thread_measure(struct snapshot_thread *thread, const struct host_release *release,
+                             snapshot_thread_measured *measured);
+
 /* These two are reported like a READ. The first gives the encoded meta of the history's base, or no bytes if the log
  * begins at entry 1. The second gives encoded entries, and in `offset` the index after them; UNAVAILABLE: gone. */
 void snapshot_thread_read_base(struct snapshot_thread *thread, uint64_t token);
@@ -42,8 +48,8 @@ void snapshot_thread_read_log(struct snapshot_thread *thread, uint64_t token, ra
                               size_t max_bytes);
 
 /* Keeps the snapshot at this index readable, however many newer ones are taken, until it is unpinned as often; the
- * next compaction then deletes it. At most SNAPSHOT_PINS_MAX at once. Call it on the loop's thread, for a snapshot that
- * exists: jobs that could delete it were given before. */
+ * next measurement then deletes it. At most SNAPSHOT_PINS_MAX at once. Call it on the loop's thread, for a snapshot
+ * that exists: jobs that could delete it were given before. */
 #define SNAPSHOT_PINS_MAX 4
 void snapshot_thread_pin(struct snapshot_thread *thread, raft_index index);
 void snapshot_thread_unpin(struct snapshot_thread *thread, raft_index index);

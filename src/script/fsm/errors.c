@@ -130,16 +130,23 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
  *
  * It is checked after a command, a migrate or an init, because only then the size is final. If the state is above the
  * limit and larger than before, the transaction is rolled back. So commands that delete, or replace a value by one of
- * the same size, still work, also after the limit was lowered below the size of the state.
+ * the same size, still work, also after the limit was lowered below the size of the state. An entry with no_growth
+ * is treated as if the state were above the limit, unless its command overdraws.
  *
  * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may add at most
  * state_bytes_max, and at most its own memory limit, whatever it deletes. This rule applies only if there is a limit.
  */
 
-bool fsm_is_full(const struct fsm *fsm, uint64_t before)
+static bool exceeds_limit(const struct fsm *fsm)
 {
     uint64_t bytes = state_bytes(fsm->state), max = fsm->settings.state_bytes_max;
-    return max > 0 && bytes > max && bytes > before && bytes - max > max / 100 * fsm->overdraft_percent;
+    return max > 0 && bytes > max && bytes - max > max / 100 * fsm->overdraft_percent;
+}
+
+bool fsm_is_full(const struct fsm *fsm, uint64_t before)
+{
+    if (state_bytes(fsm->state) <= before) return false;
+    return exceeds_limit(fsm) || (fsm->entry.no_growth && fsm->overdraft_percent == 0);
 }
 
 int fsm_overdraw(lua_State *L)
@@ -160,6 +167,10 @@ const char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX])
         snprintf(text, FSM_MESSAGE_MAX,
                  "more than state_bytes_max, %" PRIu64 " bytes, would be added at once: nothing was changed. %s",
                  bytes_max, advice);
+    else if (!exceeds_limit(fsm))
+        snprintf(text, FSM_MESSAGE_MAX,
+                 "the state would grow, and a node's disk has no space for a larger snapshot: nothing was changed. %s",
+                 limit_way_out(LIMIT_DISK));
     else
         snprintf(text, FSM_MESSAGE_MAX,
                  "the state would take %" PRIu64 " bytes, and state_bytes_max is %" PRIu64 ": nothing was changed. %s",

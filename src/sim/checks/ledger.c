@@ -107,8 +107,8 @@ struct sim_entry *ledger_add_entry(struct sim_ledger *ledger, const struct raft_
     struct sim_index_record *record = ledger_record(ledger, entry->index);
     ledger->entries =
         memory_grow(ledger->entries, ledger->entry_count, &ledger->entry_capacity, sizeof *ledger->entries);
-    ledger->entries[ledger->entry_count++] =
-        (struct sim_entry){entry->term, entry->chain, entry->time_ms, entry->type, .next = record->entries};
+    ledger->entries[ledger->entry_count++] = (struct sim_entry){entry->term, entry->chain, entry->time_ms,
+                                                                entry->type, entry->flags, .next = record->entries};
     record->entries = (uint32_t)ledger->entry_count;
     return &ledger->entries[ledger->entry_count - 1];
 }

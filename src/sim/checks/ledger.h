@@ -48,6 +48,7 @@ struct sim_entry {
     uint64_t chain;
     uint64_t time_ms;
     uint8_t type;
+    uint16_t flags;
     uint32_t next;  /* another entry at this index: its position in ledger.entries + 1; 0: none */
     uint32_t claim; /* the extension's note on its session or key; 0: none */
 };

@@ -77,7 +77,7 @@ bool disk_begin(struct sim_node *node)
     snapshots_begin(node);
     assert(disk->batch == 0 && !disk->refusing);
     disk->retries = false;
-    disk->sequence = 0;
+    disk->sequence = disk->released = 0;
     disk->report_us = 0;
     disk->asked_us = disk->stalled_us = disk->slow_streak = 0;
     disk->fail_next = false;
@@ -236,11 +236,28 @@ void disk_note_read(void *context, uint64_t token, raft_index first, raft_index 
 
 void disk_note_switch(struct sim_node *node, enum sim_disk_op_kind kind, struct host_snapshot_job *job)
 {
+    if (kind == DISK_COMPACT && job->up_to > node->disk.released) node->disk.released = job->up_to;
     note(&node->disk, kind)->job = job;
     kick(node);
 }
 
+void disk_compact_again(struct sim_node *node)
+{
+    const struct host_snapshot_job job = {.kind = HOST_SNAPSHOT_COMPACT, .up_to = node->disk.released};
+    if (job.up_to > node->disk.snapshots.base) disk_note_switch(node, DISK_COMPACT, snapshot_job_copy(&job));
+}
+
 /* ---- carrying out ---- */
+
+static uint64_t batch_bytes(const struct sim_disk *disk)
+{
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < disk->batch; i++) {
+        const struct raft_persist *write = &disk->ops[i].persist;
+        for (size_t k = 0; k < write->entry_count; k++) bytes += raft_entry_size(&write->entries[k]);
+    }
+    return bytes;
+}
 
 /* Returns how many operations of the batch are done. */
 static size_t model_batch(struct sim_node *node, struct disk_report *report)
@@ -250,7 +267,7 @@ static size_t model_batch(struct sim_node *node, struct disk_report *report)
     const struct sim_disk_op *first = disk->ops;
     bool writes = report->kind != DISK_READ;
     bool over_rot = disk->rotten && disk->rot_index >= first->first && disk->rot_index <= first->last;
-    if (writes && sim->world.now_us < disk->full_until_us) {
+    if (writes && (sim->world.now_us < disk->full_until_us || capacity_refuses(node, batch_bytes(disk)))) {
         report->code = ERROR_DISK_FULL;
         if (report->kind < DISK_MAINTAIN)
             COVER(sim, refusals);

@@ -92,7 +92,10 @@ struct sim_disk {
     /* What will be durable once the queue is done, which is what the core believes that it has written. */
     struct raft_hard_state intended_hard_state;
     struct sim_log intended;
+    struct host_release release; /* of the pending measurement */
+    raft_index released;         /* the node has asked to delete its log up to here */
     /* faults */
+    uint64_t capacity_bytes; /* 0: no limit */
     uint64_t full_until_us, slow_until_us, stalled_until_us;
     bool fail_next;
     bool rotten;               /* it is damaged, and nobody has noticed yet */
@@ -111,7 +114,8 @@ void disk_note_persist(struct sim_node *node, const struct raft_persist *persist
 void disk_note_bootstrap(struct sim_node *node, struct slice configuration, uint64_t cluster);
 void disk_note_read(void *context, uint64_t token, raft_index first, raft_index last, size_t bytes_max);
 void disk_note_snapshot(struct sim_node *node, const struct host_snapshot_job *job); /* copies the job */
-void disk_report_free(void *report);                                                 /* the data of a DISK_REPORT */
+void disk_note_measure(void *context, const struct host_release *release);
+void disk_report_free(void *report); /* the data of a DISK_REPORT */
 
 void disk_start_host(struct sim_node *node); /* calls host_start with what the real store or the model has durable */
 raft_term disk_term(const struct sim_disk *disk, raft_index index); /* in the log or under the snapshot; 0: missing */

@@ -35,6 +35,11 @@ void disk_note_switch(struct sim_node *node, enum sim_disk_op_kind kind, struct 
 void disk_send_report(struct sim_node *node, struct disk_report *report, enum sim_stream stream, uint64_t *last_us);
 /* The data is lost for good and the node stays down, as when an operator finds that its store does not open. */
 void disk_abandon(struct sim_node *node);
+void disk_compact_again(struct sim_node *node); /* repeats a compaction that a full disk has refused */
+
+/* ---- capacity.c ---- */
+
+bool capacity_refuses(struct sim_node *node, uint64_t bytes); /* Is a small disk too full for so many more bytes? */
 
 /* ---- snapshot.c ---- */
 
@@ -43,6 +48,7 @@ struct host_snapshot_job *snapshot_job_copy(const struct host_snapshot_job *job)
 void snapshot_job_free(struct host_snapshot_job *job);
 void snapshot_job_push(struct sim_node *node, struct host_snapshot_job *job); /* takes it, and queues it */
 void snapshots_begin(struct sim_node *node);                                  /* a process begins */
+void snapshots_discard_incoming(struct sim_node *node);
 void snapshots_crash(struct sim_node *node);
 void snapshots_deinit(struct sim_snapshots *snapshots);
 bool snapshots_rot(struct sim_node *node); /* false: there is no complete file to damage */

@@ -124,7 +124,7 @@ static enum error_code model_job(struct sim_node *node, const struct host_snapsh
     bool frees = job->kind == HOST_SNAPSHOT_ABORT || job->kind == HOST_SNAPSHOT_COMPACT;
     bool reads = job->kind == HOST_SNAPSHOT_READ;
     if (frees) return ERROR_OK;
-    if (!reads && sim->world.now_us < disk->full_until_us) {
+    if (!reads && (sim->world.now_us < disk->full_until_us || capacity_refuses(node, job->bytes.bytes.size))) {
         COVER(sim, snapshot_refusals);
         return ERROR_DISK_FULL;
     }
@@ -154,6 +154,12 @@ static void file_free(struct sim_file *file)
     meta_free(&file->meta);
     buffer_deinit(&file->bytes);
     *file = (struct sim_file){0};
+}
+
+void snapshots_discard_incoming(struct sim_node *node)
+{
+    struct sim_file *incoming = snapshot_file(&node->disk.snapshots, FILE_INCOMING);
+    if (incoming) file_free(incoming);
 }
 
 /* After a power cut a deleted file may exist again, with bytes of the same snapshot. */

@@ -354,6 +354,7 @@ void node_on_start(struct sim *sim, struct sim_event *event)
     if (sim->plan.policy != SIM_POLICY_NONE) ports.policy = policy_note;
     if (sim->plan.long_calls > 0) ports.background = long_calls_start;
     ports.background_wait = long_calls_wait;
+    if (sim->plan.disk_overhead > 0) ports.measure_disk = disk_note_measure;
     struct machine machine;
     machine_begin(&node->machine, node, &machine);
     if (sim->extension) sim->extension->boot(node, &options, &ports, &machine);

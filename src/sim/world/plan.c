@@ -9,6 +9,7 @@
 
 #define APP_ELECTION_FACTOR 5
 #define NEVER               (UINT64_C(1) << 40) /* bytes of log before a snapshot is taken */
+#define DISK_OVERHEAD       16384               /* bytes: several of the largest entries, as with the real store */
 
 #define ONE_OF(sim, ...) DRAW_ONE(sim, STREAM_PLAN, __VA_ARGS__)
 
@@ -18,6 +19,7 @@
 #define DEPLOYING      250 /* permille of the seeds: somebody deploys other versions of the app */
 #define SETTING_CLOCKS 250 /* permille of the seeds: somebody sets wall clocks to another day or year */
 #define LONG_CALLS     250 /* permille of the seeds: some commands and queries take long */
+#define SMALL_DISKS    150 /* permille of the seeds: disks are hardly larger than the nodes need */
 #define MIXED          300 /* permille of the seeds: nodes' own settings differ, and change with each restart */
 
 static const struct {
@@ -65,6 +67,7 @@ static void calm_limits(struct sim_plan *plan)
     plan->settings.policy_dead_ms = shrunken.policy_dead_ms;
     plan->settings.policy_voters_min = shrunken.policy_voters_min;
     plan->apply_slice_us = 0;
+    plan->disk_overhead = 0;
 }
 
 static void calm_down(struct sim_plan *plan, uint32_t calm)
@@ -238,6 +241,16 @@ static void draw_sluggish(struct sim *sim)
     plan->settings.slow_disk_ms = longer_us / 1000;
 }
 
+/* An app's workload does not expect its commands to be refused, so it gets small disks only if it asks for them. A run
+ * that copies data folders takes no snapshots. */
+static void draw_capacity(struct sim *sim)
+{
+    const struct sim_options *options = &sim->options;
+    bool may = !options->workload && !options->manual && !options->copies;
+    bool some = options->small_disks || (may && chance(sim, STREAM_CAPACITY, SMALL_DISKS));
+    if (some && options->disk == SIM_DISK_MODEL) sim->plan.disk_overhead = DISK_OVERHEAD;
+}
+
 /* In half of the seeds that set wall clocks, only those of a minority of the first members are wrong. */
 static void draw_clocks(struct sim *sim)
 {
@@ -286,6 +299,7 @@ void plan_draw(struct sim *sim)
     draw_clocks(sim);
     links_draw(sim);
     draw_long_calls(sim);
+    draw_capacity(sim);
     calm_down(plan, sim->options.trim.calm);
     plan->settings.state_bytes_max = sim->options.state_bytes_max;
     plan->settings.compare_states = 0; /* the checks compare all states; the extension turns this on to test it */

@@ -22,6 +22,7 @@
     X(DISK_DONE, disk_on_done, false)       /* a batch of writes, or a read, has reached the disk */ \
     X(DISK_REPORT, disk_on_report, true)    /* the node learns of that */ \
     X(FILE_DONE, disk_on_file_done, false)  /* work on a snapshot's file is done */ \
+    X(MEASURED, disk_on_measured, true)     /* the node learns how full its disk is */ \
     X(CLIENT, clients_on_client, false)     /* a client's turn */ \
     X(SUBMIT, clients_on_submit, true)      /* a request arrives at its node */ \
     X(OVERDUE, clients_on_overdue, true)    /* a request's deadline */ \
@@ -81,6 +82,7 @@ enum sim_stream {
     STREAM_BLACKOUTS,
     STREAM_LINKS,
     STREAM_LONG_CALLS,
+    STREAM_CAPACITY,
     STREAMS
 };
 
@@ -151,11 +153,12 @@ struct sim_plan {
     bool cut_in_flight;             /* a partition also stops packets under way */
     /* disk */
     uint64_t write_min_us, write_max_us, report_max_us;
-    unsigned slow_write;  /* permille */
-    unsigned sluggish;    /* the node whose writes take longer in the safety phase */
-    uint64_t sluggish_us; /* how much longer they take; may be 0 */
-    unsigned store_dies;  /* permille of writes during which the machine dies */
-    unsigned open_fails;  /* permille of opens during which the machine dies or an I/O error occurs */
+    unsigned slow_write;    /* permille */
+    uint64_t disk_overhead; /* the scale of small disks, in bytes (disk/capacity.c); 0: disks have no limit */
+    unsigned sluggish;      /* the node whose writes take longer in the safety phase */
+    uint64_t sluggish_us;   /* how much longer they take; may be 0 */
+    unsigned store_dies;    /* permille of writes during which the machine dies */
+    unsigned open_fails;    /* permille of opens during which the machine dies or an I/O error occurs */
     uint32_t page_size, checkpoint_pages, snapshot_block;
     size_t snapshot_step; /* the bytes of state that the extension's machine writes at a time */
     /* nodes */

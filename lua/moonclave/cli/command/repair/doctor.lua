@@ -8,6 +8,7 @@ local tty = require "moonclave.tty"
 local view = require "moonclave.cli.shell.folder"
 
 local CONNECT_S, ANSWER_S = 1.5, 3.0
+local MIB = 1 << 20
 
 -- What the node loses if a part is damaged.
 local MEANINGS = {
@@ -217,6 +218,15 @@ local function line_of_peer(peer)
     peer.follows and "follows" or "knows no leader", status.term, status.last_index, status.applied_index)
 end
 
+-- Returns a warning if the node lacks space for two snapshots and the log, or for its next snapshot now.
+local function disk_warning(about)
+  local disk, snapshot = about.disk, about.snapshot and about.snapshot.size or 0
+  local lacking = disk and math.max(disk.needed - disk.total, snapshot - disk.free) or 0
+  if lacking <= 0 then return nil end
+  return ("the disk is too small: %d MiB are free, and the next snapshot takes about %d MiB. Give the node at least " ..
+    "%d MiB more disk space"):format(disk.free // MIB, snapshot // MIB, lacking // MIB + 1)
+end
+
 local function text_of(case, meaning, steps)
   local lines = { view.describe(case.about) }
   local function add(head, list, line_of)
@@ -232,6 +242,8 @@ local function text_of(case, meaning, steps)
   if case.about.volatile and not os.getenv "MOONCLAVE_TEMPORARY_DATA" then
     lines[#lines + 1] = ("warning: the data is on %s: put the data folder on a disk"):format(case.about.volatile)
   end
+  local small = disk_warning(case.about)
+  if small then lines[#lines + 1] = "warning: " .. small end
   add(case.damaged and "damaged" or "found", case.findings, line_of_finding)
   add("what it means", meaning, function(line) return line end)
   add("the others", case.peers, line_of_peer)
@@ -253,6 +265,7 @@ local function answer_of(case, meaning, steps)
     node = { cluster = about.cluster or "", first_index = about.first_entry or 0, id = about.id or "",
       last_index = about.last_index, last_term = about.last_term, members = members, snapshot_index = snapshot.index,
       snapshot_size = snapshot.size, term = about.term or 0, voted_for = about.voted_for or "" },
+    disk_too_small = disk_warning(about) ~= nil,
     exposed = about.exposed, peers = peers, sound = not case.damaged and not case.lost_from, steps = steps,
     volatile = about.volatile ~= nil }
 end

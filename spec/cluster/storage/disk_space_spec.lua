@@ -1,0 +1,181 @@
+-- The disk plan on real processes. Each node gets a small file system of its own: a tmpfs in a mount namespace.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local shim = require "support.shim"
+local uv = require "luv"
+
+local MIB = 1 << 20
+local VALUE_BYTES = 256 * 1024
+local VALUE = ("v"):rep(VALUE_BYTES)
+local FLAGS = { "--election-timeout-ms=500", "--heartbeat-ms=20", "--request-timeout-ms=30000", "--log-level=info" }
+local MOUNT = 'mkdir -p "$0" && mount -t tmpfs -o "size=$1m,mode=700" none "$0" && shift && exec "$@"'
+
+local function number(c, name, key) return tonumber(c:status(name):match('"' .. key .. '":(%d+)')) end
+
+-- Starts one node for each size, which is in MiB.
+local function on_disks(sizes)
+  return cluster.started { nodes = #sizes, flags = FLAGS, wrap = function(c, name, program, arguments)
+    local size = tostring(sizes[tonumber(name:sub(2))])
+    return "unshare", { "-rm", "sh", "-c", MOUNT, c.nodes[name].data, size, program, table.unpack(arguments) }
+  end }
+end
+
+-- Returns the path at which this process sees a node's data folder.
+local function folder(c, name) return ("/proc/%d/root%s"):format(c.nodes[name].process.pid, c.nodes[name].data) end
+
+local function used_bytes(path)
+  local sum = 0
+  for name in uv.fs_scandir_next, assert(uv.fs_scandir(path)) do
+    sum = sum + (uv.fs_stat(path .. "/" .. name) or { size = 0 }).size
+  end
+  return sum
+end
+
+local function put(c, name, key) return assert(c:http(name, "PUT", "/kv/" .. key, VALUE)) end
+
+-- Writes `mib` MiB to the keys from 1 to `keys`, in turn.
+local function write(c, name, keys, mib)
+  for i = 0, mib * MIB // VALUE_BYTES - 1 do
+    local answer = put(c, name, i % keys + 1)
+    assert.equal(200, answer.status, answer.body)
+  end
+end
+
+local function delete(c, name, first, last)
+  for key = first, last do assert.equal(200, c:http(name, "DELETE", "/kv/" .. key).status) end
+end
+
+-- Adds keys until one is refused. Returns how many were added, and the refusal.
+local function grow(c, name)
+  for key = 1, 1000 do
+    local answer = put(c, name, key)
+    if answer.status ~= 200 then return key - 1, answer end
+  end
+  error "no write was refused"
+end
+
+local function warns(c, name) return c:http(name, "GET", "/v1/health").body:find('"code":"disk"', 1, true) ~= nil end
+
+local function backs_up(c, name)
+  expect.exit(0, cluster.moonclave("backup", c.folder .. "/" .. name .. ".backup", "--addr", c:address(name)))
+  assert(os.remove(c.folder .. "/" .. name .. ".backup"))
+end
+
+local function all_apply(c)
+  local goal = number(c, c:leader(), "commit_index")
+  for _, name in ipairs(c.names) do
+    cluster.eventually(name .. " has caught up", function()
+      return number(c, name, "applied_index") >= goal, c:log(name)
+    end)
+  end
+end
+
+local function never_full(c)
+  for _, name in ipairs(c.names) do assert.is_nil(c:log(name):find("the disk is full", 1, true), c:log(name)) end
+end
+
+describe("an idle node #extra", function()
+  cluster.it("takes at most three snapshots and 64 MiB, also after a large delete", function()
+    local c <close> = cluster.started { nodes = 1, flags = { "--election-timeout-ms=100", "--heartbeat-ms=20" } }
+    write(c, "n1", 200, 80)
+    delete(c, "n1", 1, 200)
+    cluster.eventually("the node has given back its space", function()
+      local used = used_bytes(c.nodes.n1.data)
+      return used <= 64 * MIB, used
+    end)
+  end)
+end)
+
+describe("doctor", function()
+  cluster.it("names a disk that is too small", function()
+    if not shim.library() then return pending "there is no C compiler" end
+    local c <close> = cluster.started { nodes = 1 }
+    c:stop "n1"
+    local function doctor() return expect.exit(0, shim.execute(c, { "repair", "doctor", c.nodes.n1.data })) end
+    assert.not_matches("too small", doctor())
+    shim.set(c, "command", { free_mib = 3 })
+    assert.matches("the disk is too small: 3 MiB are free, .* at least 21 MiB more disk space", doctor())
+  end)
+end)
+
+if not os.execute "unshare -rm true 2>/dev/null" then
+  pending "small disks (there are no user namespaces)"
+  return
+end
+
+describe("on small disks", function()
+  cluster.it("a state near the limit is overwritten again and again", function()
+    local c <close> = on_disks { 54, 54, 54 }
+    local leader = c:leader()
+    write(c, leader, 48, 60)
+    all_apply(c)
+    never_full(c)
+    backs_up(c, leader)
+    assert.equal(leader, c:leader())
+  end)
+
+  cluster.it("the smallest disk limits the state, and deletes make room again #extra", function()
+    local c <close> = on_disks { 200, 200, 40 }
+    expect.exit(0, cluster.moonclave("member", "transfer", "n1", "--addr", c:address "n1"))
+    local count, refusal = grow(c, "n1")
+    assert.equal(507, refusal.status)
+    assert.matches('"state_full".*Delete what is not needed, or give the node more disk space', refusal.body)
+    assert.is_true(count >= 24 and count <= 30, count) -- The plan allows 7.5 MiB.
+    write(c, "n1", count, 30)
+    all_apply(c)
+    assert.same({ false, true }, { warns(c, "n1"), warns(c, "n3") })
+    assert.equal(VALUE, c:http("n3", "GET", "/kv/1").body)
+    backs_up(c, "n3")
+    delete(c, "n1", 2, count)
+    assert.equal(200, put(c, "n1", "new").status)
+    cluster.eventually("the warning ends", function() return not warns(c, "n3") end)
+    never_full(c)
+  end)
+
+  cluster.it("a follower that was away receives a snapshot #extra", function()
+    local c <close> = on_disks { 50, 50, 50 }
+    local leader = c:leader()
+    local away = c:others(leader)[1]
+    write(c, leader, 40, 10)
+    c:signal(away, "sigstop")
+    write(c, leader, 40, 40)
+    c:signal(away, "sigcont")
+    all_apply(c)
+    assert.is_true(number(c, away, "snapshots_installed") >= 1)
+    never_full(c)
+  end)
+
+  cluster.it("a backup that nobody reads loses its snapshot, and writes go on #extra", function()
+    local c <close> = on_disks { 50 }
+    write(c, "n1", 44, 11)
+    local socket = uv.new_tcp()
+    cluster.await(function(resume) socket:connect("127.0.0.1", c.nodes.n1.http_port, resume) end)
+    socket:recv_buffer_size(4096)
+    local taken = number(c, "n1", "snapshots_taken")
+    socket:write "GET /v1/backup HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
+    cluster.eventually("the backup has begun", function() return number(c, "n1", "snapshots_taken") > taken end)
+    write(c, "n1", 44, 40)
+    socket:close()
+    never_full(c)
+    backs_up(c, "n1")
+  end)
+
+  cluster.it("reads and deletes go on when another program takes the reserve #extra", function()
+    local c <close> = on_disks { 60 }
+    write(c, "n1", 60, 15)
+    expect.exit(0, cluster.moonclave("snapshot", "--addr", c:address "n1"))
+    local path = folder(c, "n1")
+    cluster.eventually("the node refuses large commands", function()
+      local other <close> = assert(io.open(path .. "/other", "a"))
+      other:write(("o"):rep(math.max(0, 52 * MIB - used_bytes(path)))):flush()
+      local answer = c:http("n1", "PUT", "/kv/1", VALUE:sub(1, 2000))
+      return answer.status == 507 and answer.body:find "commands of more than 1 KiB are refused", answer.body
+    end)
+    assert.is_true(warns(c, "n1"))
+    assert.equal(VALUE, c:http("n1", "GET", "/kv/2").body)
+    delete(c, "n1", 2, 60)
+    cluster.eventually("the node takes new keys", function() return put(c, "n1", "new").status == 200 end)
+    backs_up(c, "n1")
+    never_full(c)
+  end)
+end)

@@ -1,0 +1,113 @@
+/* The arithmetic of the disk plan. See space.h. */
+#include "host/core/space.h"
+
+#include "raft/entry.h"
+
+#define LOG_FACTOR 2 /* an entry may be in the WAL and in the database, or in the log and in the next snapshot */
+
+static uint64_t less(uint64_t from, uint64_t amount)
+{
+    return from > amount ? from - amount : 0;
+}
+
+/* The margin is the store's overhead, the floor, and the least room with which the log works well. */
+uint64_t host_disk_needed(uint64_t snapshot_bytes, uint64_t overhead_bytes)
+{
+    return 2 * snapshot_bytes + snapshot_bytes / 8 + 2 * overhead_bytes;
+}
+
+uint64_t space_size_max(const struct space *space, uint64_t total)
+{
+    return less(total, 2 * space->disk.overhead_bytes) / 17 * 8;
+}
+
+bool space_holds(const struct space *space, uint64_t total)
+{
+    return total >= 2 * space->low + space->disk.overhead_bytes;
+}
+
+uint64_t space_pending_max(const struct space *space, uint64_t total)
+{
+    return less(total, 2 * space->high + space->disk.overhead_bytes) / LOG_FACTOR;
+}
+
+uint64_t space_total(const struct space *space)
+{
+    return space->disk.free_bytes + space->disk.log_bytes + space->disk.snapshot_bytes;
+}
+
+uint64_t space_free(const struct space *space)
+{
+    return less(space->disk.free_bytes, LOG_FACTOR * space->unmeasured.log + space->unmeasured.snapshots);
+}
+
+uint64_t space_older(const struct space *space)
+{
+    return less(space->disk.snapshot_bytes + space->unmeasured.snapshots, space->newest);
+}
+
+/* Older snapshots count as a part of the reserve, because they can be deleted before the next one begins. */
+uint64_t space_room(const struct space *space)
+{
+    uint64_t next = space->high > space->offered ? space->high : space->offered;
+    uint64_t reserve = space->taking ? less(space->begun.size, space->written) : less(next, space_older(space));
+    return less(space_free(space), reserve + space->disk.overhead_bytes / 2 + next / 32);
+}
+
+uint64_t space_log_min(const struct space *space)
+{
+    return space->disk.overhead_bytes / 16 + space->low / 128;
+}
+
+/* A snapshot may take a part of the floor. The rest is for the store's own work, such as a checkpoint. A small
+ * snapshot needs less, so that it can still end a shortage. */
+bool space_fits(const struct space *space, uint64_t size, uint64_t freed)
+{
+    uint64_t margin = space->disk.overhead_bytes / 3 < size ? space->disk.overhead_bytes / 3 : size;
+    return !space->known || size + margin <= space_free(space) + freed;
+}
+
+/* Added weight may be as large in the snapshot as in memory (long strings), or a tenth of that (small records). */
+void space_estimate(struct space *space, uint64_t weight)
+{
+    const struct space_sample *sample = &space->sample;
+    space->weight = weight;
+    if (weight >= sample->weight) {
+        space->low = sample->size;
+        space->high = sample->size + (weight - sample->weight);
+    } else {
+        space->low = (uint64_t)((double)sample->size * ((double)weight / (double)sample->weight));
+        space->high = weight < sample->size ? weight : sample->size;
+        if (space->high < space->low) space->high = space->low;
+    }
+}
+
+/* What was added since the last snapshot is expected to be like what that snapshot holds. */
+struct limit_use space_limit(const struct space *space)
+{
+    const struct space_sample *sample = &space->sample;
+    if (!space->known) return (struct limit_use){0};
+    double ratio = sample->weight > sample->size ? (double)sample->size / (double)sample->weight : 1;
+    uint64_t size =
+        space->low + (space->weight > sample->weight ? (uint64_t)((double)(space->high - space->low) * ratio) : 0);
+    if (size < space->offered) size = space->offered;
+    return (struct limit_use){host_disk_needed(size, space->disk.overhead_bytes), space_total(space)};
+}
+
+/* When waiting has not helped, few entries go on at a time as long as the next snapshot fits, so that it gets its turn
+ * before they have taken its space. */
+size_t space_admit(struct space *space, const struct raft_entry *entries, size_t count, uint64_t pending)
+{
+    if (!space->known) return count;
+    uint64_t room = space_room(space), bytes = 0;
+    for (size_t i = 0; i < count; i++) {
+        bytes += raft_entry_size(&entries[i]);
+        if (LOG_FACTOR * bytes <= room) continue;
+        bool few = pending + bytes <= space_log_min(space) || (i == 0 && pending == 0);
+        if (!space->waits && (few || !space_fits(space, space->low, 0))) continue;
+        space->wanted = i == 0 ? LOG_FACTOR * bytes : 0;
+        return i;
+    }
+    space->wanted = 0;
+    return count;
+}

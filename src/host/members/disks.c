@@ -1,0 +1,223 @@
+/*
+ * Carries out the disk plan (core/space.h), and collects what the members say about their disks.
+ *
+ * After each measurement a member sends the others a note, {disk}, with the space that it has or can get. From these
+ * the leader knows the largest snapshot that the voters allow. It marks entries that could make the state larger than
+ * that (replica/propose.c), so that all nodes refuse the same commands, whatever their own disks are like.
+ *
+ * An idle node gives back what it takes beyond three snapshots and history_bytes.
+ */
+#include "host/members/members.h"
+
+#define MEASURE_HEARTBEATS 10   /* between two measurements, unless space is short or much is written */
+#define NOTE_HEARTBEATS    50   /* a member's note counts for so long */
+#define OFFER_TIMEOUTS     5    /* election timeouts without a message after which a snapshot is no longer offered */
+#define EVICT_TIMEOUTS     1    /* election timeouts that backups and followers get after the room is used up */
+#define WAIT_TIMEOUTS      2    /* election timeouts that entries wait for anything but a snapshot */
+#define REST_SNAPSHOTS     3    /* an idle node may take the space of so many snapshots, and history_bytes */
+#define BATCH_BYTES        4096 /* an entry that is written alone may take this much more than its size */
+
+static uint64_t heartbeats_us(const struct host *host, uint64_t count)
+{
+    return count * host->settings.heartbeat_ms * 1000;
+}
+
+/* ---- the members' disks ---- */
+
+/* Returns the space that a member has or can get, or UINT64_MAX if that is not known. */
+static uint64_t total_of(const struct host *host, const struct member *member)
+{
+    if (is_self(host, member->id.text)) return space_total(&host->space);
+    bool fresh = member->disk_us != 0 && host->now_us - member->disk_us < heartbeats_us(host, NOTE_HEARTBEATS);
+    return fresh ? member->disk_bytes : UINT64_MAX;
+}
+
+/* A voter that cannot hold the next snapshot any more is like one that is down: refusing growth would not help it. So
+ * a minority of such voters does not limit the others. */
+static void compare_voters(struct host *host)
+{
+    struct space *space = &host->space;
+    uint64_t smallest = UINT64_MAX;
+    size_t voters = 0, holding = 0;
+    for (size_t i = 0; i < host->roster->member_count; i++) {
+        const struct member *member = &host->roster->members[i];
+        uint64_t total = total_of(host, member);
+        voters += member->votes;
+        if (!member->votes || !space_holds(space, total)) continue;
+        holding++;
+        if (total < smallest) smallest = total;
+    }
+    bool majority = holding > voters / 2;
+    space->size_max = majority ? space_size_max(space, smallest) : 0;
+    space->pending_max = space_pending_max(space, majority ? smallest : space_total(space));
+    space->stuck = !majority && !space_fits(space, space->low, space_older(space));
+}
+
+void disks_on_note(struct host *host, struct member *member, struct slice note)
+{
+    member->disk_bytes = note_number(note, "disk");
+    member->disk_us = host->now_us;
+}
+
+void disks_measured(struct host *host, const struct host_disk *disk)
+{
+    struct space *space = &host->space;
+    space->measuring = false;
+    space->unmeasured.log -= space->asked.log;
+    space->unmeasured.snapshots -= space->asked.snapshots;
+    space->measured = true;
+    space->known = disk != NULL;
+    if (disk == NULL) return;
+    space->disk = *disk;
+    if (!host_runs(host) || !host->roster->is_member) return;
+    struct mp_map note = scratch_map(host);
+    mp_put_u64(&note, "disk", space_total(space));
+    for (size_t i = 0; i < host->roster->member_count; i++) {
+        const struct member *member = &host->roster->members[i];
+        if (!is_self(host, member->id.text)) note_send(host, &member->id);
+    }
+}
+
+/* ---- what a follower takes from its leader ---- */
+
+/* The leader offers its snapshot again until this node has space for it. */
+static bool takes_chunk(struct host *host, const struct raft_install_snapshot *install)
+{
+    struct space *space = &host->space;
+    if (!space->known || install->meta.index <= host->apply->committed) return true;
+    uint64_t size = install->meta.size, rest = size > install->offset ? size - install->offset : 0;
+    if (space->taking)
+        space->receiving = space_fits(space, rest + space->begun.size, 0);
+    else
+        space->receiving = space_fits(space, rest, install->offset == 0 ? space_older(space) : 0);
+    space->wanted = space->receiving ? 0 : UINT64_MAX;
+    space->offered = size;
+    space->offered_us = host->now_us;
+    return space->receiving;
+}
+
+/* Entries that must wait are cut off, as if the network had lost them, and the leader sends them again. An append that
+ * keeps none is passed on at most twice per heartbeat, so that the leader and this node still hear of each other. */
+bool disks_admit(struct host *host, const struct raft_message **message, struct raft_message *shortened)
+{
+    struct space *space = &host->space;
+    const struct raft_append *append = &(*message)->append;
+    if (host->ports.measure_disk == NULL) return true;
+    if ((*message)->type == RAFT_INSTALL_SNAPSHOT) return takes_chunk(host, &(*message)->install_snapshot);
+    if ((*message)->type != RAFT_APPEND || append->entry_count == 0) return true;
+    bool writing = host->persist_done < host->persist_given && !host->disk_full;
+    uint64_t pending = writing ? space_log_min(space) : 0;
+    size_t count = space->measured ? space_admit(space, append->entries, append->entry_count, pending) : 0;
+    if (count == append->entry_count) return true;
+    if (count == 0 && host_now(host) < space->probe_us) return false;
+    space->probe_us = host->now_us + heartbeats_us(host, 1) / 2;
+    *shortened = **message;
+    shortened->append.entry_count = count;
+    if (append->commit > append->prev_index + count) shortened->append.commit = append->prev_index + count;
+    *message = shortened;
+    return true;
+}
+
+/* ---- this node's disk ---- */
+
+static bool exceeds_rest(const struct host *host)
+{
+    const struct space *space = &host->space;
+    uint64_t used = space->disk.log_bytes + space->disk.snapshot_bytes;
+    return space->idle && used > REST_SNAPSHOTS * space->low + host->settings.history_bytes;
+}
+
+/* A snapshot at rest must free more than the store's overhead, or every entry would cause one. */
+static bool snapshot_frees(const struct host *host)
+{
+    const struct space *space = &host->space;
+    uint64_t entries = host->apply->applied - host->snapshots->index;
+    uint64_t log = host->snapshots->log_bytes + entries * BATCH_BYTES;
+    return log + REST_SNAPSHOTS * space->newest >= REST_SNAPSHOTS * space->low + space->disk.overhead_bytes;
+}
+
+/* Near the limit the high estimate must not refuse growth for which there is space. A snapshot shows the true size. */
+static bool estimate_is_vague(const struct space *space)
+{
+    uint64_t doubt = space->high - space->low;
+    return doubt >= space_log_min(space) && space->high + doubt > space->size_max && space->low < space->size_max;
+}
+
+/* Entries wait only for what ends by itself: a snapshot, the entries that are being applied, or a timeout. */
+static void plan_waiting(struct host *host, bool exhausted)
+{
+    struct space *space = &host->space;
+    if (!exhausted || space->taking)
+        space->exhausted_us = 0;
+    else if (space->exhausted_us == 0)
+        space->exhausted_us = host->now_us;
+    bool hopeful = space_holds(space, space_total(space)) && state_trusted(host) && !host->skips->halted &&
+                   !restore_is_staged(host);
+    bool applying = restoring(host) || (host->apply->applied < host->apply->committed && host->skips->crash_index == 0);
+    bool patient = space->exhausted_us == 0 || host->now_us - space->exhausted_us < timeouts_us(host, WAIT_TIMEOUTS);
+    space->waits = hopeful && (patient || applying);
+}
+
+static void plan(struct host *host)
+{
+    struct space *space = &host->space;
+    if (host->now_us - space->offered_us >= timeouts_us(host, OFFER_TIMEOUTS)) space->offered = 0;
+    if (space->offered == 0) space->receiving = false;
+    space->taking = host->snapshots->stage != SNAPSHOT_NONE;
+    space->newest = host->snapshots->size;
+    if (!restoring(host) && !half_applied(host) && !machine_busy(host)) space_estimate(space, snapshot_weight(host));
+    compare_voters(host);
+
+    uint64_t room = space_room(space), log_min = space_log_min(space), log_bytes = host->snapshots->log_bytes;
+    if (room >= space->wanted) space->wanted = 0;
+    bool exhausted = room < log_min || space->wanted > 0;
+    bool pressed = exhausted || room + space->disk.overhead_bytes < space->disk.log_bytes + space_older(space);
+    bool resting = exceeds_rest(host);
+    plan_waiting(host, exhausted);
+    space->wants_snapshot = (log_bytes >= log_min && (exhausted || log_bytes >= room)) || estimate_is_vague(space) ||
+                            (resting && snapshot_frees(host));
+    space->may_snapshot = space_fits(space, space->low + (space->receiving ? space->offered : 0), 0);
+
+    enum raft_keep keep = pressed || resting || log_bytes >= room ? RAFT_KEEP_NEEDED : RAFT_KEEP_TRAILING;
+    if (space->exhausted_us != 0 && host->now_us - space->exhausted_us >= timeouts_us(host, EVICT_TIMEOUTS))
+        keep = RAFT_KEEP_NOTHING;
+    if (keep == space->keep) return;
+    space->keep = keep;
+    core_adjust(host);
+    core_persisted(host);
+    if (host_runs(host)) host_step(host, &(struct raft_event){.type = RAFT_EVENT_TIMER}); /* it compacts the log */
+}
+
+static void measure(struct host *host)
+{
+    struct space *space = &host->space;
+    bool short_of_space = space->keep != RAFT_KEEP_TRAILING && !space->idle;
+    bool written = space->known && space->unmeasured.log > (space_room(space) + space_log_min(space)) / 8;
+    space->measure_us = 0;
+    if (space->measuring) return;
+    if (space->asked_us != 0)
+        space->measure_us = space->asked_us + heartbeats_us(host, short_of_space ? 1 : MEASURE_HEARTBEATS);
+    if (host->now_us < space->measure_us && !written) return;
+    struct host_release release = {
+        .spare = space->keep != RAFT_KEEP_TRAILING,
+        .incoming = space->keep != RAFT_KEEP_TRAILING && !space->receiving && host->snapshots->installing == 0,
+        .backups_before = space->keep == RAFT_KEEP_NOTHING ? host->snapshots->index : 0,
+    };
+    space->measuring = true;
+    space->measure_us = 0;
+    space->asked_us = host->now_us;
+    space->asked = space->unmeasured;
+    host->ports.measure_disk(host->ports.context, &release);
+}
+
+void disks_turn(struct host *host)
+{
+    if (host->ports.measure_disk == NULL) return;
+    if (host->space.known && host_runs(host)) plan(host);
+    if (host_runs(host) || (host->space.asked_us == 0 && !host->dead)) measure(host); /* the first one before a join */
+}
+
+uint64_t disks_wakes_us(const struct host *host)
+{
+    return host_runs(host) ? host->space.measure_us : 0;
+}
