@@ -86,12 +86,12 @@ end)
 
 describe("an entry with a provenance", function()
   local entry = entry_of(4, "put", 7, 9)
-  entry.flags, entry.owner, entry.request_hash, entry.inputs_hash, entry.outline = 3, -2, 5, 6, 7
+  entry.flags, entry.owner, entry.request_hash, entry.inputs_hash = 3, -2, 5, 6
 
   it("has it before the payload, and in its digest", function()
-    local encoded, provenance = formats.entry_encode(entry), string.pack("<i8i8i8i8", -2, 5, 6, 7)
+    local encoded, provenance = formats.entry_encode(entry), string.pack("<i8i8i8", -2, 5, 6)
     local digest = string.pack("<i8", base.hash(provenance .. string.pack("<i8", base.hash "put")))
-    assert.equal(32 + 3, string.unpack("<I4", encoded, 5))
+    assert.equal(24 + 3, string.unpack("<I4", encoded, 5))
     assert.equal(string.pack("<i8", base.hash(encoded:sub(1, 64) .. digest)) .. provenance .. "put", encoded:sub(65))
     assert.equal(base.hash(string.pack("<i8", 1) .. encoded:sub(1, 56) .. digest), formats.entry_chain(entry, 1))
     assert.same({ entry, #encoded }, { formats.entry_decode(encoded) })

@@ -73,7 +73,6 @@ static void submit(void *context, uint64_t request_id, const struct request *req
     set_u64(L, "owner", request->provenance.owner);
     set_u64(L, "request_hash", request->provenance.request_hash);
     set_u64(L, "inputs_hash", request->provenance.inputs_hash);
-    set_u64(L, "outline", request->provenance.outline);
     set_slice(L, "body", request->body);
     call_port(fixture, 2, 0);
 }

@@ -28,15 +28,13 @@ static void put_provenance(const struct provenance *provenance, uint8_t *out)
     put_u64(out, provenance->owner);
     put_u64(out + 8, provenance->request_hash);
     put_u64(out + 16, provenance->inputs_hash);
-    put_u64(out + 24, provenance->outline);
 }
 
 /* Moves the provenance from the start of the payload into its field. */
 static void take_provenance(struct raft_entry *entry)
 {
     struct slice bytes = entry->payload.bytes;
-    entry->provenance = (struct provenance){get_u64(bytes.data), get_u64(bytes.data + 8), get_u64(bytes.data + 16),
-                                            get_u64(bytes.data + 24)};
+    entry->provenance = (struct provenance){get_u64(bytes.data), get_u64(bytes.data + 8), get_u64(bytes.data + 16)};
     entry->payload.bytes = slice_of(bytes.data + RAFT_ENTRY_PROVENANCE_SIZE, bytes.size - RAFT_ENTRY_PROVENANCE_SIZE);
 }
 

@@ -9,8 +9,8 @@
  *   16  u64  index               64  u64  checksum
  *   72  payload
  *
- * With RAFT_ENTRY_PROVENANCE four u64 come before the payload, and count in its size: owner, request_hash,
- * inputs_hash and outline. The digest of such an entry is XXH3(these 32 bytes, XXH3(payload)).
+ * With RAFT_ENTRY_PROVENANCE three u64 come before the payload, and count in its size: owner, request_hash and
+ * inputs_hash. The digest of such an entry is XXH3(these 24 bytes, XXH3(payload)).
  *
  * digest = XXH3(payload); chain = XXH3(previous chain, bytes 0..55, digest); checksum = XXH3(bytes 0..63, digest).
  * So the payload is hashed once, the checksum covers every byte, and the chain binds the whole log before it.
@@ -22,7 +22,7 @@
 #include "raft/types.h"
 
 #define RAFT_ENTRY_HEADER_SIZE     72
-#define RAFT_ENTRY_PROVENANCE_SIZE 32
+#define RAFT_ENTRY_PROVENANCE_SIZE 24
 
 /* Returns the chain value of `entry` after an entry with chain `previous` (0 before the first entry of a log). */
 uint64_t raft_entry_chain(const struct raft_entry *entry, uint64_t previous);

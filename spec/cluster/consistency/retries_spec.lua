@@ -20,12 +20,6 @@ function fsm.commands.login(state, command)
 end
 function fsm.queries.count(state, query) return state.counts[query.name] or 0 end
 function fsm.queries.token(state, query) return { token = state.tokens[query.user] } end
-function fsm.queries.user(state, query) return { name = query.name, token = state.tokens[query.name] } end
-function fsm.queries.unused(state, names)
-  local unused = {}
-  for _, name in ipairs(names) do unused[#unused + 1] = not state.counts[name] and name or nil end
-  return unused
-end
 return fsm
 ]]
 
@@ -49,15 +43,6 @@ api.routes["POST /insist"] = function()
 end
 api.routes["POST /next"] = function()
   return 200, assert(add(count "a" == 0 and "a" or "b"))
-end
-api.routes["POST /rotate"] = function(request)
-  local user = assert(cluster.query("user", { name = request.body }))
-  local token = ("%016x"):format(math.random(0))
-  return 200, assert(cluster.propose("login", { user = user.name, token = token }))
-end
-api.routes["POST /drain"] = function()
-  for _, name in ipairs(assert(cluster.query("unused", { "job1", "job2" }))) do assert(add(name)) end
-  return 200, "drained"
 end
 api.routes["POST /daily"] = function() return 200, assert(add("daily", { key = "daily" })) end
 api.routes["POST /shared"] = function()
@@ -206,26 +191,10 @@ describe("with tokens and three nodes", function()
       for _ = 1, 2 do assert.equal("1", ask("ann", "POST /insist", "", key "handler")) end
     end)
 
-    cluster.it("that queries what its command changes, and then makes a token, answers with the first", function()
-      local first = ask("ann", "POST /rotate", "ivy", key "rotate")
-      assert.matches('^{"token":"%x+"}$', first)
-      for _ = 1, 3 do assert.equal(first, ask("ann", "POST /rotate", "ivy", key "rotate")) end
-      assert.equal(first, ask("ann", "GET /v1/query/token?user=ivy"))
-      local other = { ["idempotency-key"] = "rotate", cookie = "another user" }
-      assert.equal("409 idempotency_conflict", ask("ann", "POST /rotate", "ivy", other))
-    end)
-
-    cluster.it("that computes its arguments from such a query gets the first result, and does nothing more", function()
-      for _ = 1, 2 do assert.equal("1", ask("ann", "POST /next", "", key "next")) end
+    cluster.it("is refused if a query has led it to another command", function()
+      assert.equal("1", ask("ann", "POST /next", "", key "next"))
+      assert.equal("409 idempotency_conflict", ask("ann", "POST /next", "", key "next"))
       assert.same({ "1", "0" }, { count "a", count "b" })
-    end)
-
-    cluster.it("is refused if a query has led it to another record", function()
-      refuse("job2", LIMITED)
-      assert.equal("429 rate_limited", ask("ann", "POST /drain", "", key "drain"))
-      allow "job2"
-      assert.equal("409 idempotency_conflict", ask("ann", "POST /drain", "", key "drain"))
-      assert.same({ "1", "0" }, { count "job1", count "job2" })
     end)
   end)
 

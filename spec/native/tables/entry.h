@@ -28,7 +28,6 @@ static const struct field provenance_fields[] = {
     {.name = "owner", FIELD_PLAIN(struct provenance, owner)},
     {.name = "request_hash", FIELD_PLAIN(struct provenance, request_hash)},
     {.name = "inputs_hash", FIELD_PLAIN(struct provenance, inputs_hash)},
-    {.name = "outline", FIELD_PLAIN(struct provenance, outline)},
     {0},
 };
 

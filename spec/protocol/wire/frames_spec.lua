@@ -44,13 +44,13 @@ local golden = {
     [[12000000 41 00 0000 74db54c139503386
       9211af616e6f7468657220636c7573746572]] },
   { "forward of a command", { type = "forward", request_id = 77, kind = 0, consistency = 0, session = 8, sequence = 9,
-    timeout_ms = 5000, owner = 3, request_hash = 4, inputs_hash = 5, outline = 6, body = "\x92\xa3put\x92\x01\x02" },
-    [[15000000 42 00 0000 8c46e9cdd428e87a
-      9a4d00000809cd13880304050692a3707574920102]] },
+    timeout_ms = 5000, owner = 3, request_hash = 4, inputs_hash = 5, body = "\x92\xa3put\x92\x01\x02" },
+    [[14000000 42 00 0000 68c9adb06cd097f0
+      994d00000809cd138803040592a3707574920102]] },
   { "forward of a query", { type = "forward", request_id = -1, kind = 1, consistency = 2, session = 0, sequence = 0,
-    timeout_ms = 0, owner = 0, request_hash = 0, inputs_hash = 0, outline = 0, body = "\x92\xa3get\x90" },
-    [[19000000 42 00 0000 0083c5eb0c86eb9b
-      9acfffffffffffffffff01020000000000000092a367657490]] },
+    timeout_ms = 0, owner = 0, request_hash = 0, inputs_hash = 0, body = "\x92\xa3get\x90" },
+    [[18000000 42 00 0000 4d432364b7bc4078
+      99cfffffffffffffffff010200000000000092a367657490]] },
   { "forward_reply", { type = "forward_reply", request_id = 77, code = 0, body = "\x81\xa1v\x05" },
     [[07000000 43 00 0000 f55e35f7a882e607
       924d0081a17605]] },

@@ -114,43 +114,6 @@ describe("a request with an Idempotency-Key", function()
     assert.are_not.equal(refused.inputs_hash, instead.inputs_hash) -- so neither gets the reply to the other
   end)
 
-  it("whose query has another result is a retry unless a value that it copied from there has changed", function()
-    local node = node_with [[
-      ["POST /copy"] = function()
-        local found = assert(cluster.query("q"))
-        local name, list = found.job and "jobs/" .. found.job, found.list or {}
-        cluster.propose("a", { by = 1, id = found.id, job = name, list = list, salt = math.random(0) })
-        return 204
-      end,
-    ]]
-    local function retried(first, second)
-      local s, code = sessions.new(), nil
-      for _, result in ipairs { first, second } do
-        node:request("POST /copy", "", { ["idempotency-key"] = "abc" })
-        node:reply(result)
-        local command = node:reply(1)
-        command.keyed, command.body = true, base.pack { command.name, command.arguments }
-        code = s:command(command)
-        s = assert(sessions.decode(s:encode()))
-      end
-      return code == "ok"
-    end
-    local function numbers(last)
-      local list = {}
-      for i = 1, 99 do list[i] = i end
-      list[100] = last
-      return list
-    end
-    assert.is_true(retried({ count = 0 }, { count = 1 })) -- only the retry seems to have copied `by`
-    assert.is_true(retried({ count = 1 }, { count = 2 }))
-    assert.is_true(retried({ id = 7, job = 8, count = 2 }, { id = 7, job = 8, count = 3 }))
-    for _, pair in ipairs { { { id = 7 }, { id = 8 } }, { { id = "a" }, { id = "b" } }, { { job = 7 }, { job = 8 } },
-      { { count = 2 }, { id = 7 } }, { { list = { 5 } }, { list = { 5, 6 } } },
-      { { list = numbers(100) }, { list = numbers(101) } } } do
-      assert.is_false(retried(pair[1], pair[2]))
-    end
-  end)
-
   it("means the same with quotes around it, and nothing to a request without one", function()
     local node = node_with(api)
     for _, text in ipairs { "abc", '"abc"', "  abc\t", ' "abc" ' } do

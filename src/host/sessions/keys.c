@@ -3,10 +3,9 @@
  *
  *   16 bytes   the name
  *    5         age_ms when the key was stored, modulo 2^40
- *    1         the code of the reply, plus HAS_INPUTS and HAS_OUTLINE
+ *    1         the code of the reply, plus HAS_INPUTS
  *    8         command_hash
  *    8         inputs_hash, only with HAS_INPUTS
- *    8         outline_digest, only with HAS_OUTLINE
  *    1         the size of the reply; or LONG_REPLY, and then the size as u32
  *              the reply
  *
@@ -29,7 +28,6 @@
 #define HASH_AT     22
 #define RECORD_HEAD 30
 #define HAS_INPUTS  0x80
-#define HAS_OUTLINE 0x40
 #define LONG_REPLY  0xFF
 
 static const size_t numbers[] = {
@@ -57,21 +55,15 @@ struct record {
 
 static void write_record(struct buffer *out, const uint8_t *name, uint64_t age_ms, const struct kept *kept)
 {
-    uint8_t head[RECORD_HEAD + 8 + 8 + 5];
+    uint8_t head[RECORD_HEAD + 8 + 5];
     size_t size = RECORD_HEAD;
-    assert(kept->code < HAS_OUTLINE);
+    assert(kept->code < HAS_INPUTS);
     memcpy(head, name, KEY_NAME_SIZE);
     put_u64(head + AGE_AT, age_ms & AGE_MASK);
-    head[CODE_AT] = (uint8_t)kept->code;
+    head[CODE_AT] = (uint8_t)(kept->code | (kept->inputs_hash != 0 ? HAS_INPUTS : 0));
     put_u64(head + HASH_AT, kept->command_hash);
     if (kept->inputs_hash != 0) {
-        head[CODE_AT] |= HAS_INPUTS;
         put_u64(head + size, kept->inputs_hash);
-        size += 8;
-    }
-    if (kept->outline_digest != 0) {
-        head[CODE_AT] |= HAS_OUTLINE;
-        put_u64(head + size, kept->outline_digest);
         size += 8;
     }
     head[size++] = kept->reply.size < LONG_REPLY ? (uint8_t)kept->reply.size : LONG_REPLY;
@@ -91,17 +83,12 @@ static struct record record_at(const struct keys *keys, const struct block *bloc
     size_t left = block->records.size - (size_t)(position - block->start.position), at = RECORD_HEAD;
     const struct record invalid = {.age_ms = AGE_MASK, .size = left};
     struct record record = {.name = bytes};
-    if (left <= at || !error_from_number(bytes[CODE_AT] & (HAS_OUTLINE - 1), &record.kept.code)) return invalid;
+    if (left <= at || !error_from_number(bytes[CODE_AT] & (HAS_INPUTS - 1), &record.kept.code)) return invalid;
     record.age_ms = (keys->age_ms - get_u64(bytes + AGE_AT)) & AGE_MASK;
     record.kept.command_hash = get_u64(bytes + HASH_AT);
     if (bytes[CODE_AT] & HAS_INPUTS) {
         if (left <= at + 8) return invalid;
         record.kept.inputs_hash = get_u64(bytes + at);
-        at += 8;
-    }
-    if (bytes[CODE_AT] & HAS_OUTLINE) {
-        if (left <= at + 8) return invalid;
-        record.kept.outline_digest = get_u64(bytes + at);
         at += 8;
     }
     size_t size = bytes[at++];

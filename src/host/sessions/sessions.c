@@ -91,7 +91,6 @@ bool kept_read(struct slice bytes, struct kept *kept)
     if (bytes.size < KEPT_HEAD || !error_from_number(get_u16(bytes.data + 16), &kept->code)) return false;
     kept->command_hash = get_u64(bytes.data);
     kept->inputs_hash = get_u64(bytes.data + 8);
-    kept->outline_digest = 0;
     kept->reply = slice_of(bytes.data + KEPT_HEAD, bytes.size - KEPT_HEAD);
     return true;
 }
@@ -294,10 +293,7 @@ static uint64_t command_hash(const struct raft_entry *entry)
 static bool is_retry(const struct raft_entry *entry, const struct kept *kept)
 {
     bool same_inputs = kept->inputs_hash != 0 && kept->inputs_hash == entry->provenance.inputs_hash;
-    uint64_t first = kept->outline_digest;
-    bool same_outline =
-        first != 0 && provenance_digest(entry->provenance.outline, first, entry->payload.bytes) == first;
-    return same_inputs || same_outline || kept->command_hash == command_hash(entry);
+    return same_inputs || kept->command_hash == command_hash(entry);
 }
 
 static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code, struct buffer *reply)
@@ -306,7 +302,8 @@ static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code, 
         return refuse(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
                       "this idempotency key was used for another request, or the handler "
                       "sent another command in an earlier attempt: what was done then stands, and this command was "
-                      "not done. A retry must have the same URL, headers and body");
+                      "not done. A retry must have the same URL, headers and body. If the handler queries what its "
+                      "command changes, make random values and times in the command, with ctx.random() and ctx.time");
     return refuse(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
                   "this %s was used for another command: that one stands, and this one was "
                   "not done",
@@ -406,8 +403,6 @@ void sessions_keep(struct sessions *sessions, const struct settings *settings, c
     if (keyed) {
         uint8_t name[KEY_NAME_SIZE];
         name_of(entry, name);
-        uint64_t outline = entry->provenance.outline;
-        kept.outline_digest = provenance_digest(outline, outline, entry->payload.bytes);
         keys_add(&sessions->keys, settings, name, &kept, entry->seed);
         return;
     }

@@ -16,8 +16,7 @@
  * as before.
  *
  * A command gets a kept reply if it comes from the same request, and either has the same bytes or was made by a handler
- * from the same inputs or with the same outline (script/api/retries.c). Any other command is refused
- * (IDEMPOTENCY_CONFLICT).
+ * from the same inputs (script/api/retries.c). Any other command is refused (IDEMPOTENCY_CONFLICT).
  *
  * A command with RAFT_ENTRY_KEYED has the 128-bit digest of a client's key in (session, sequence). keys.h says how long
  * its reply is kept.

@@ -61,7 +61,6 @@ static struct exchange *exchange_add(struct api *api, uint64_t id, const struct 
 /* Frees the exchange's slot, and returns a copy of the exchange. The caller disposes of its thread, and calls leave. */
 static struct exchange exchange_remove(struct api *api, struct exchange *exchange)
 {
-    retries_deinit(&exchange->retries);
     const struct exchange removed = *exchange;
     *exchange = (struct exchange){.slot = exchange->slot, .next_free = api->free};
     api->free = exchange;

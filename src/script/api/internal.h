@@ -89,9 +89,6 @@ struct retries {
     char key[REQUEST_KEY_MAX]; /* the request's Idempotency-Key */
     size_t key_size;           /* 0: there is none, and the fields below are not used */
     uint64_t request_hash, inputs_hash;
-    uint64_t origin_hash; /* inputs_hash before the first reply */
-    uint64_t *seen;       /* a hash set of the values in the replies that are inputs; 0: a free slot */
-    size_t seen_count, seen_capacity;
     uint64_t number;         /* of the next command under the key */
     uint64_t unsettled_hash; /* of the last command with that number, which has no final reply; 0: there was none */
     uint64_t abandoned;      /* how often the handler has gone on to another command with that number */
@@ -182,7 +179,6 @@ void outline_report(const struct outline *outline, struct buffer *out);
 /* ---- retries.c ---- */
 /* `retries` must be zero. Fails with BAD_REQUEST if the request's Idempotency-Key is not valid. */
 enum error_code retries_init(struct retries *retries, const struct http_request *request, struct error *error);
-void retries_deinit(struct retries *retries);
 /* Puts a command, whose body is set, under the request's key. The request must have a key. */
 void retries_number(struct retries *retries, struct slice name, struct request *command);
 /* Notes that the handler begins to wait for the cluster's reply to this request. */

@@ -9,17 +9,13 @@
  *
  * The arguments may differ between attempts, because the handler makes a salt or reads the clock. The cluster accepts
  * that if the handler's inputs were equal: the request with its headers, and the replies to the handler's queries and
- * to its commands outside the key.
- *
- * These replies differ if the handler queries what its own command changes. The command may then be meant for another
- * record, as in a loop over what is left to do, and must not get the first one's reply. So the values that the first
- * attempt copied from such replies into its command must be the same in the retry, and so must the request, its
- * headers and the shape of the arguments (the outline, base/types/provenance.h). Any other value counts as a salt.
+ * to its commands outside the key. If these differ too, the command may be meant for another user or another record,
+ * and is refused. That includes a handler that queries what its own command changes and also makes a salt: from the
+ * outside, its retry looks like one whose query has found another record.
  */
 #include "script/api/internal.h"
 
 #include "base/hash.h"
-#include "base/memory.h"
 
 #include <string.h>
 
@@ -53,71 +49,6 @@ static uint64_t hash_headers(const struct http_request *request, uint64_t seed)
     return sum;
 }
 
-/* ---- the values that the handler has received ---- */
-
-/* A number and its decimal text have the same hash. Returns 0 for a value that cannot name a record. */
-static uint64_t hash_value(const struct mp_item *value)
-{
-    int64_t integer = 0;
-    if (value->type == MP_INTEGER) return hash_pair((uint64_t)value->integer, 0) | 1;
-    if (value->type == MP_FLOAT) return hash_bytes(&value->number, sizeof value->number) | 1;
-    if (value->type != MP_STRING) return 0;
-    if (slice_integer(value->string, &integer)) return hash_pair((uint64_t)integer, 0) | 1;
-    return hash_bytes(value->string.data, value->string.size) | 1;
-}
-
-/* Returns the slot that has this hash, or the free one where it belongs. The capacity is a power of two. */
-static uint64_t *seen_slot(uint64_t *slots, size_t capacity, uint64_t hash)
-{
-    size_t at = (size_t)(hash >> 1) & (capacity - 1);
-    while (slots[at] != 0 && slots[at] != hash) at = (at + 1) & (capacity - 1);
-    return &slots[at];
-}
-
-static void seen_grow(struct retries *retries)
-{
-    size_t capacity = retries->seen_capacity > 0 ? retries->seen_capacity * 2 : 32;
-    uint64_t *slots = memory_zero(capacity, sizeof *slots);
-    for (size_t i = 0; i < retries->seen_capacity; i++) {
-        if (retries->seen[i] != 0) *seen_slot(slots, capacity, retries->seen[i]) = retries->seen[i];
-    }
-    memory_free(retries->seen);
-    retries->seen = slots;
-    retries->seen_capacity = capacity;
-}
-
-/* Notes all values of a reply, and the keys of its tables. */
-static void seen_add(struct retries *retries, struct slice reply)
-{
-    struct mp_reader reader = mp_reader_of(reply);
-    struct mp_item value;
-    while (mp_read(&reader, &value)) {
-        if (retries->seen_count * 2 >= retries->seen_capacity) seen_grow(retries);
-        uint64_t hash = hash_value(&value), *slot = seen_slot(retries->seen, retries->seen_capacity, hash);
-        retries->seen_count += *slot != hash;
-        *slot = hash;
-    }
-}
-
-static bool was_seen(const struct retries *retries, const struct mp_item *value)
-{
-    return *seen_slot(retries->seen, retries->seen_capacity, hash_value(value)) != 0;
-}
-
-/* A name such as "user:17" or "jobs/17" is also copied if its last part is. */
-static bool is_copied(const void *retries, const struct mp_item *value)
-{
-    if (was_seen(retries, value)) return true;
-    if (value->type != MP_STRING) return false;
-    struct slice text = value->string;
-    size_t at = text.size;
-    while (at > 0 && text.data[at - 1] != ':' && text.data[at - 1] != '/') at--;
-    if (at == 0 || at == text.size) return false;
-    return was_seen(retries, &(struct mp_item){.type = MP_STRING, .string = slice_of(text.data + at, text.size - at)});
-}
-
-/* ---- a request and its commands ---- */
-
 enum error_code retries_init(struct retries *retries, const struct http_request *request, struct error *error)
 {
     struct slice key;
@@ -134,14 +65,8 @@ enum error_code retries_init(struct retries *retries, const struct http_request 
     /* The log gets the hashes, and the body may have a password. The key, which the log does not get, salts them. */
     uint64_t hash = mix(mix(mix(mix(mix(0, key), request->method), request->path), request->query), request->body);
     retries->request_hash = hash;
-    retries->inputs_hash = retries->origin_hash = hash_pair(hash, hash_headers(request, hash));
+    retries->inputs_hash = hash_pair(hash, hash_headers(request, hash));
     return ERROR_OK;
-}
-
-void retries_deinit(struct retries *retries)
-{
-    memory_free(retries->seen);
-    retries->seen = NULL;
 }
 
 void retries_number(struct retries *retries, struct slice name, struct request *command)
@@ -155,9 +80,6 @@ void retries_number(struct retries *retries, struct slice name, struct request *
         .request_hash = retries->request_hash,
         .inputs_hash = mix(hash_pair(retries->inputs_hash, retries->abandoned), name) | 1,
     };
-    if (retries->seen == NULL) return;
-    uint64_t origin_hash = mix(hash_pair(retries->origin_hash, retries->abandoned), name);
-    command->provenance.outline = provenance_outline(origin_hash, command->body, is_copied, retries);
 }
 
 void retries_await(struct retries *retries, const struct request *request)
@@ -173,7 +95,6 @@ void retries_reply(struct retries *retries, const struct reply *reply)
     if (awaited == AWAITS_NOTHING || !reply_is_final(reply)) return;
     if (awaited == AWAITS_INPUT) {
         retries->inputs_hash = mix(retries->inputs_hash, reply->body);
-        seen_add(retries, reply->body);
         return;
     }
     retries->number++;
