@@ -204,7 +204,9 @@ end)
 -- Makes some more writes, and leaves the files as a killed process would.
 local function vote_and_die(folder)
   local s = assert(store.open { folder = folder, id = "n1", incarnation = 11 })
-  for i = 1, 3 do assert(s:persist { { hard_state = { term = 7 + i, vote = "n3" } } }) end
+  for term = 8, 10 do
+    for _, vote in ipairs { "", "n3" } do assert(s:persist { { hard_state = { term = term, vote = vote } } }) end
+  end
   cluster.write_file(folder .. "/copy", cluster.read_file(folder .. "/moonclave.db-wal"))
   cluster.write_file(folder .. "/watermark", cluster.read_file(folder .. "/acknowledged"))
   s:close()
