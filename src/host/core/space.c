@@ -94,12 +94,21 @@ struct limit_use space_limit(const struct space *space)
     return (struct limit_use){host_disk_needed(size, space->disk.overhead_bytes), space_total(space)};
 }
 
+/* The room is given out as the snapshot advances. So entries slow down evenly, and none waits for most of a snapshot.
+ */
+static uint64_t withheld(const struct space *space)
+{
+    if (!space->taking || space->written >= space->begun.size) return 0;
+    double left = 1 - (double)space->written / (double)space->begun.size;
+    return (uint64_t)((double)space->begun_room * left * 7 / 8);
+}
+
 /* When waiting has not helped, few entries go on at a time as long as the next snapshot fits, so that it gets its turn
  * before they have taken its space. */
 size_t space_admit(struct space *space, const struct raft_entry *entries, size_t count, uint64_t pending)
 {
     if (!space->known) return count;
-    uint64_t room = space_room(space), bytes = 0;
+    uint64_t room = less(space_room(space), withheld(space)), bytes = 0;
     for (size_t i = 0; i < count; i++) {
         bytes += raft_entry_size(&entries[i]);
         if (LOG_FACTOR * bytes <= room) continue;

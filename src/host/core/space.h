@@ -9,7 +9,7 @@
  * As the room shrinks, a node takes these steps (members/disks.c):
  *
  * 1. When the log is as large as the room that is left, the node takes a snapshot and keeps no history.
- * 2. When the room is used up, new entries wait for that snapshot.
+ * 2. New entries wait if they would use up the room before that snapshot is written.
  * 3. If that frees too little, the node deletes the older snapshots and entries that backups and followers still read.
  *
  * The leader refuses growth of the state before a voter's disk is too small for this. This file has the arithmetic.
@@ -41,6 +41,7 @@ struct space {
     uint64_t low, high;           /* estimates of the size of the next one */
     bool taking;                  /* this node is writing one */
     struct space_sample begun;    /* the high estimate of that one, and its weight */
+    uint64_t begun_room;          /* space_room when it began */
     uint64_t written;             /* how much of it is written */
     uint64_t offered, offered_us; /* the size of one that a leader offers, and its last message; 0: none */
     bool receiving;               /* that one fits */

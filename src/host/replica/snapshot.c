@@ -150,6 +150,7 @@ void snapshot_open(struct host *host)
     host->space.begun = (struct space_sample){host->space.high, snapshot_weight(host)};
     host->space.written = 0;
     host->space.taking = true;
+    host->space.begun_room = space_room(&host->space);
     snapshots->begun_app = host->system->app_hash;
     snapshots->begun_ms = system_now_ms(host->system);
     for (struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL; waiter = waiter->next)
