@@ -49,6 +49,15 @@ static void ask(struct sim *sim, struct sim_node *node, raft_index index, bool b
     buffer_deinit(&body);
 }
 
+/* A node that was killed twice during one long call blames a harmless entry. Its log tells the operator to restart it,
+ * after which it tries that entry once more. */
+static void restart_halted(struct sim_node *node)
+{
+    extension_of(node->sim)->poison.markers[node->number].count = 1;
+    node->restarts_at_once = true;
+    node_crash(node);
+}
+
 /* Operators check every election timeout, and sometimes ask for a wrong skip. */
 void poison_on_event(struct sim *sim)
 {
@@ -57,6 +66,10 @@ void poison_on_event(struct sim *sim)
         struct sim_node *node = &sim->nodes[n];
         if (!node_up(node) || node->stopping || node_paused(node)) continue;
         raft_index halted = host_halted(node->host);
+        if (halted > 0 && halted != extension_of(sim)->poison.index) {
+            restart_halted(node);
+            continue;
+        }
         if (halted > 0 && host_is_leader(node->host) && chance(sim, STREAM_POISON, 500)) ask(sim, node, halted, false);
         if (node_up(node) && sim->phase == PHASE_SAFETY && chance(sim, STREAM_POISON, 20))
             ask(sim, node, 1 + draw(sim, STREAM_POISON, sim->ledger.applied + 1), true);
