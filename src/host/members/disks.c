@@ -49,7 +49,8 @@ static void compare_voters(struct host *host)
     }
     bool majority = holding > voters / 2;
     space->size_max = majority ? space_size_max(space, smallest) : 0;
-    space->pending_max = space_pending_max(space, majority ? smallest : space_total(space));
+    uint64_t own = space_total(space); /* A leader that is being removed is not among the voters. */
+    space->pending_max = space_pending_max(space, majority && smallest < own ? smallest : own);
     space->stuck = !majority && !space_fits(space, space->low, space_older(space));
 }
 
