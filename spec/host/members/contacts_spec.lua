@@ -54,7 +54,7 @@ local function remove(w, id)
 end
 
 describe("a node that was let in and removed before it heard of either", function()
-  it("asks on over the same connection, and is let in again", function()
+  it("asks on over the same connection, is told that it was removed, and stops", function()
     local w <close> = world.cluster { nodes = 3 }
     local n4 = w:add("n4", { address = "127.0.0.1:5004", join = { w.peers[1] } })
     n4:start()
@@ -72,8 +72,8 @@ describe("a node that was let in and removed before it heard of either", functio
     assert.are.equal("ok", (w.n1:run_admin("remove", { id = "n4" })))
     assert.are.equal(3, #w.n1.host:members())
     w:advance(5000) -- at the latest after four election timeouts it asks again
-    assert.are.equal(w.n1.disk.cluster, n4.disk.cluster)
-    assert.are.equal(4, #w.n1.host:members())
+    assert.are.same({ 0, 1, 1 }, { n4.disk.cluster, n4.stopped, n4:logged "was removed from the cluster" })
+    assert.are.equal(3, #w.n1.host:members())
   end)
 end)
 
