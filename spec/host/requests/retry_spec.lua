@@ -413,6 +413,22 @@ describe("a command whose entry was superseded", function()
 end)
 
 describe("a key", function()
+  it("finds room after a pause of the minimum time, though no client has written meanwhile", function()
+    local w <close> = cluster { idempotency_bytes_max = 1024, idempotency_min_ms = 1600 }
+    local function send(key)
+      local request_id = w.n1:submit("x", keyed(key))
+      w:settle()
+      return w.n1.replies[request_id].code
+    end
+    local count = 0
+    while send("key " .. count) == "ok" do count = count + 1 end
+    for _ = 1, 40 do w:advance(50) end
+    local applied = w.n1.host:applied()
+    for _ = 1, 40 do w:advance(50) end
+    assert.are.equal(applied, (w.n1.host:applied()), "old keys need no more entries")
+    assert.are.equal("ok", send "new")
+  end)
+
   it("is not a session to the app, and is forwarded as a key", function()
     local w <close> = cluster()
     local options = keyed "key"

@@ -100,15 +100,24 @@ raft_index propose_time(struct host *host, uint64_t min_ms)
     return batch->last;
 }
 
-/* Idempotency keys that are due to be forgotten need an entry, too. A leader that cannot propose now tries again after
- * a heartbeat. */
+/* Returns the replicated time at which a timer or the idempotency keys need an entry, or MACHINE_NEVER. */
+static uint64_t entry_due_ms(const struct host *host, uint64_t now_ms)
+{
+    const struct sessions *sessions = &host->system->sessions;
+    uint64_t passed_ms = now_ms > sessions->clock_ms ? now_ms - sessions->clock_ms : 0;
+    uint64_t gap_ms = keys_entry_due_ms(&sessions->keys, &host->settings, passed_ms);
+    if (gap_ms == 0) return 0;
+    uint64_t keys_ms = gap_ms == KEYS_NEVER ? MACHINE_NEVER : sessions->clock_ms + gap_ms;
+    return keys_ms < host->apply->timers.due_ms ? keys_ms : host->apply->timers.due_ms;
+}
+
+/* A leader that cannot propose now tries again after a heartbeat. */
 uint64_t timers_turn(struct host *host)
 {
     if (host->role != RAFT_LEADER) return 0;
-    uint64_t due_ms = keys_overdue(&host->system->sessions.keys, &host->settings) ? 0 : host->apply->timers.due_ms;
+    uint64_t now_ms = clock_ms(host), due_ms = entry_due_ms(host, now_ms);
     if (due_ms == MACHINE_NEVER) return 0;
     const struct clock *clock = host->clock;
-    uint64_t now_ms = clock_ms(host);
     if (host->stop.stage != STOP_NONE || !state_trusted(host)) return 0;
     if (due_ms <= now_ms) return propose_time(host, due_ms) != 0 ? 0 : retry_at(host);
     if (due_ms - now_ms > SLEEP_MS) due_ms = now_ms - now_ms % SLEEP_MS + SLEEP_MS;

@@ -14,6 +14,7 @@
 #include "host/sessions/keys.h"
 
 #include "base/hash.h"
+#include "base/types/limits.h"
 
 #include <assert.h>
 #include <stddef.h>
@@ -196,8 +197,9 @@ uint64_t keys_promised_bytes(const struct keys *keys)
             low = block_end(&block);
         }
     }
+    if (mark.position == low) return bytes_from(keys, mark);
+    const struct block block = block_at(keys, mark.position);
     while (mark.position < low) {
-        struct block block = block_at(keys, mark.position);
         struct record record = record_at(keys, &block, mark.position);
         if (record.age_ms < keys->min_ms) break;
         mark = (struct key_mark){mark.position + record.size, mark.number + 1};
@@ -217,6 +219,16 @@ bool keys_overdue(const struct keys *keys, const struct settings *settings)
     uint64_t age_ms = keys_reach_ms(keys);
     if (is_empty(keys) || age_ms < keys->min_ms) return false;
     return age_ms >= settings->idempotency_max_ms || keys_bytes(keys) >= settings->idempotency_bytes_max;
+}
+
+/* The young keys are counted last, because that takes some microseconds. */
+uint64_t keys_entry_due_ms(const struct keys *keys, const struct settings *settings, uint64_t passed_ms)
+{
+    uint64_t bytes_max = settings->idempotency_bytes_max, gap_ms_max = keys->min_ms / GAP_PARTS;
+    if (keys_overdue(keys, settings)) return 0;
+    if (!limit_is_near((struct limit_use){keys_bytes(keys), bytes_max})) return KEYS_NEVER;
+    if (passed_ms < gap_ms_max) return gap_ms_max;
+    return limit_is_near((struct limit_use){keys_promised_bytes(keys), bytes_max}) ? gap_ms_max : KEYS_NEVER;
 }
 
 /* Returns the bytes of the record. */

@@ -30,6 +30,7 @@
 #define KEY_INDEX_COST   16 /* bytes of the index that count for each key, in addition to its record */
 #define KEYS_SLICE_BYTES 262144
 #define KEYS_GRACE_MS    300000
+#define KEYS_NEVER       UINT64_MAX
 
 /* The outcome of a command, which is kept for its retries. */
 struct kept {
@@ -75,6 +76,10 @@ bool keys_full(const struct keys *keys, const struct settings *settings); /* A n
 void keys_forget_old(struct keys *keys); /* Forgets a slice of the keys that have reached the minimum age. */
 /* Returns whether keys are due to be forgotten, which only another entry can do. */
 bool keys_overdue(const struct keys *keys, const struct settings *settings);
+/* Returns how long after the last entry the keys need another one, or KEYS_NEVER. They need it at once if some are
+ * overdue. While the young keys are near the limit, they need entries to age by. `passed_ms` is the replicated time
+ * since the last entry; call this again when the returned time has come. */
+uint64_t keys_entry_due_ms(const struct keys *keys, const struct settings *settings, uint64_t passed_ms);
 
 /* Does a slice of the work on the index: filling it after a restore, or shrinking it. Returns false if there was
  * none. */
