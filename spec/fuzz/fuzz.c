@@ -286,7 +286,6 @@ int __wrap_uv_run(uv_loop_t *loop, uv_run_mode mode)
     }
     struct host_counters counters = host_counters(node->host);
     printf("%d inputs, %llu proposals\n", argument_count - 1, (unsigned long long)counters.proposals);
-    fflush(stdout); /* before the node ends the relay of its output */
     exit(0);
 }
 

@@ -13,10 +13,13 @@ local API = [[
 return { routes = { ["GET /talk"] = function()
   for _, file in ipairs { io.stdout, io.stderr } do file:write((("x"):rep(999) .. "\n"):rep(200)):flush() end
   return 200, "talked"
+end, ["GET /say"] = function()
+  io.write "hello\n"
+  return 200, "said"
 end } }
 ]]
 
--- Starts the node, and lets it fill its stderr. Returns the reading end of that pipe, and what closes the pipes.
+-- Starts the node, and lets it fill its stderr. Returns the reading end of that pipe, and both pipes, to be closed.
 local function start(c)
   c.app = c.folder .. "/app"
   assert(uv.fs_mkdir(c.app, 448))
@@ -32,7 +35,7 @@ local function start(c)
   end
   c:start()
   assert.equal(200, c:http("n1", "POST", "/v1/command/talk", "{}").status)
-  return pipes[1], setmetatable({}, { __close = function() uv.fs_close(pipes[1]) uv.fs_close(pipes[2]) end })
+  return pipes[1], setmetatable(pipes, { __close = function() uv.fs_close(pipes[1]) uv.fs_close(pipes[2]) end })
 end
 
 local function dropped(c)
@@ -60,6 +63,21 @@ describe("a node whose output nobody reads", function()
     cluster.signal(c.nodes.n1.process, "sigterm")
     assert.same({ 0, 0 }, { cluster.wait(c.nodes.n1.process) })
     assert.matches("n1: stopped\n$", cluster.read_file(c.nodes.n1.data .. "/unread.log"):sub(-200))
+  end)
+
+  cluster.it("keeps its last lines when it crashes, and still ends by the signal", function()
+    local c <close> = cluster.new { nodes = 1 }
+    local _, _ <close> = start(c)
+    cluster.signal(c.nodes.n1.process, "sigabrt")
+    assert.equal(uv.constants.SIGABRT, (select(2, cluster.wait(c.nodes.n1.process))))
+    assert.matches("line 2000 x", cluster.read_file(c.nodes.n1.data .. "/unread.log"), 1, true)
+  end)
+
+  cluster.it("passes on a line that a handler has not flushed", function()
+    local c <close> = cluster.new { nodes = 1 }
+    local _, pipes <close> = start(c)
+    assert.equal("said", c:http("n1", "GET", "/say").body)
+    assert.equal("hello\n", cluster.eventually("the line comes", function() return (uv.fs_read(pipes[2], 100)) end))
   end)
 
   cluster.it("leaves the reason for a fatal error in its data folder", function()

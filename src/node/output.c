@@ -31,6 +31,8 @@
 #define FINISH_MS      1000
 #define FINISH_STEP_MS 2
 
+void __sanitizer_set_death_callback(void (*callback)(void)) __attribute__((weak)); /* null without a sanitizer */
+
 struct relay {
     const char *name;
     int input, output; /* the reading end of the node's pipe, and the real descriptor */
@@ -183,11 +185,25 @@ static bool can_block(int descriptor, struct stat *about)
            (S_ISFIFO(about->st_mode) || S_ISSOCK(about->st_mode) || isatty(descriptor));
 }
 
+/* The C library flushes its streams only after the last exit handler, which would be too late. */
+static void exiting(void)
+{
+    fflush(stdout);
+    output_finish();
+}
+
 /* The handler was reset, and the signal is blocked until this function returns. */
 static void crashed(int number)
 {
     output_finish();
     raise(number);
+}
+
+/* With gcc, this sanitizer has a runtime of its own, which does not know the death callback. */
+__attribute__((visibility("default"))) const char *__ubsan_default_options(void);
+const char *__ubsan_default_options(void)
+{
+    return "abort_on_error=1";
 }
 
 void output_start(const char *folder)
@@ -203,7 +219,8 @@ void output_start(const char *folder)
         relay_start(STDOUT_FILENO, "stdout");
     if (relay_count == 0) return;
     snprintf(rest_path, sizeof rest_path, "%s/unread.log", folder);
-    atexit(output_finish);
+    atexit(exiting);
+    if (__sanitizer_set_death_callback != NULL) __sanitizer_set_death_callback(output_finish);
     for (size_t i = 0; i < sizeof crashes / sizeof *crashes; i++) {
         struct sigaction before, action = {.sa_handler = crashed, .sa_flags = (int)SA_RESETHAND};
         bool unhandled = sigaction(crashes[i], NULL, &before) == 0 && before.sa_handler == SIG_DFL;

@@ -393,6 +393,7 @@ void worker_run(void)
         return;
     }
     prctl(PR_SET_NAME, "moonclave-api");
+    setvbuf(stdout, NULL, _IOLBF, 0); /* a worker ends by a signal, which would lose what is buffered */
     closefrom(LINK_SOCKET + 1); /* the node may have inherited files, or a library opened some without O_CLOEXEC */
     sigaction(LINK_INTERRUPT, &(struct sigaction){.sa_handler = interrupted}, NULL);
     signal(SIGHUP, die);
