@@ -237,6 +237,10 @@ describe("a worker", function()
     end
     c:start()
     assert.equal("77", run(c, "return 200, io.popen 'ulimit -Hn':read()").body)
+    assert.equal(0, (cluster.moonclave("config", "set", "api_files_max=99", "--addr", c:address "n1")))
+    cluster.eventually("a new worker has the raised limit", function()
+      return run(c, "return 200, io.popen 'ulimit -Hn':read()").body == "99"
+    end)
     assert.equal("none", run(c, "return 200, os.getenv 'MOONCLAVE_TOKEN' or 'none'").body)
     local files = run(c, [[local all = {}
       for i = 3, 99 do all[#all + 1] = uv.fs_readlink("/proc/self/fd/" .. i) end

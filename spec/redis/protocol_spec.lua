@@ -82,7 +82,7 @@ describe("the Redis port of one node", function()
     assert.equal(before + 1, (client:receive()))
     assert.same({ err = "SOLD_OUT none  left" }, (client:receive()))
     assert.equal(before + 2, (client:receive()))
-    refused("^BUSY .*command_steps_max", client:receive())
+    refused("^BUSY .*config set command_steps_max=", client:receive())
     assert.equal(before + 3, (client:receive()))
     refused("^ERR .*arithmetic", client:receive())
     assert.same({ err = "ERR unknown command 'NOPE', with args beginning with: 'a' 'b' " }, (client:receive()))
@@ -108,7 +108,7 @@ describe("the Redis port of one node", function()
     assert.same({ err = "ERR Protocol error: invalid bulk length" }, (client:receive()))
     local before = client:call "INCR"
     client:send { "SET", ("INCR\r\n"):rep(1 << 20), "INCR" }
-    refused("^ERR the command has more than", client:receive())
+    refused("^ERR the command has more than .*config set entry_bytes_max=", client:receive())
     assert.equal(before + 1, client:call "INCR")
     local most = ("v"):rep(2097152 - 200)
     assert.same(OK, client:call("SET", "most", most))
@@ -515,7 +515,7 @@ describe("the Redis port", function()
     for _, command in ipairs { { "get" }, { "nope" }, { "PING" }, { "HELLO", 3 }, { "SUBSCRIBE", "a" } } do
       refused("^NOAUTH", client:call(table.unpack(command)))
     end
-    refused("more than 16384 bytes", client:call("AUTH", ("x"):rep(20000)))
+    refused("more than 16384 bytes: send AUTH first", client:call("AUTH", ("x"):rep(20000)))
     refused("^WRONGPASS", client:call("AUTH", "guess"))
     assert.same(OK, client:call("AUTH", token "read"))
     refused("^WRONGPASS", client:call("AUTH", "guess")) -- and the token before it still counts

@@ -51,7 +51,8 @@ static enum error_code read_file(const char *path, const char *relative, struct 
     if (!read || files->bytes > BUNDLE_BYTES_MAX) {
         buffer_deinit(&contents);
         if (!read) return error_set(error, ERROR_IO, "cannot read %s: %s", path, strerror(errno));
-        return error_set(error, ERROR_TOO_LARGE, "%s: the app's Lua files are more than %d bytes", path,
+        return error_set(error, ERROR_TOO_LARGE,
+                         "%s: the app's Lua files are more than %d bytes. Keep large data in the state instead", path,
                          BUNDLE_BYTES_MAX);
     }
     files->list = memory_grow(files->list, files->count, &files->capacity, sizeof *files->list);

@@ -244,11 +244,13 @@ enum error_code connection_admit(struct connection *connection, const struct ope
         return error_set(error, ERROR_UNAUTHORIZED, "Lua runs on a node only over the unix socket in its data folder");
     bool needs_place = audience != ACCESS_OPERATORS || operation->does == OPERATION_EVENTS;
     if (connection->reserved) promote(connection, needs_place);
-    if (connection->reserved && needs_place)
-        return error_set(error, ERROR_OVERLOADED,
-                         "this node has reached its limit of connections, and serves only operators' requests. %s",
-                         limit_way_out(LIMIT_CONNECTIONS));
-    return ERROR_OK;
+    if (!connection->reserved || !needs_place) return ERROR_OK;
+    bool lacks_files = server_clients_max(server) < server->settings->clients_max;
+    return error_set(error, ERROR_OVERLOADED,
+                     "this node has reached its limit of connections, and serves only operators' requests. %s",
+                     lacks_files ? "Close unused connections, or start the node with a higher limit of open files "
+                                   "(`ulimit -Hn`), which is too low for clients_max"
+                                 : limit_way_out(LIMIT_CONNECTIONS));
 }
 
 enum error_code connection_may_name(const struct connection *connection, struct slice name, struct error *error)

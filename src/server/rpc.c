@@ -414,7 +414,7 @@ static void pump(void *context)
         size_t size;
         bool anonymous = connection_is_anonymous(connection);
         struct mp_limits limits = rpc_limits(anonymous ? ANONYMOUS_BYTES_MAX : server->settings->frame_bytes_max);
-        limits.bytes_note = anonymous ? " (before `auth`)" : " (frame_bytes_max)";
+        limits.bytes_note = anonymous ? " (before `auth`)" : " (frame_bytes_max). Send the data in several requests";
         struct slice input = net_stream_input(connection->stream);
         enum error_code code = rpc_next(&client->parser, input, &limits, &message, &size, &error);
         if (code == ERROR_OK && size > 0 && message.type == RPC_RESPONSE)

@@ -272,7 +272,9 @@ static struct subscriber *subscribe(struct connection *connection, struct cursor
     const struct principal *principal = &connection->principal;
     bool is_operator = principal->local || (auth_required(server) && principal->access.role >= ROLE_OPERATE);
     if (events->subscriber_count >= SUBSCRIBERS_MAX && !is_operator) {
-        error_set(error, ERROR_OVERLOADED, "this node has %d subscribers to its events and accepts no more",
+        error_set(error, ERROR_OVERLOADED,
+                  "this node has %d subscribers to its events and accepts no more. Close unused event streams, ask "
+                  "another node, or follow the app's data with live queries, which do not count here",
                   SUBSCRIBERS_MAX);
         return NULL;
     }

@@ -36,7 +36,7 @@ struct worker {
     uint64_t heartbeat, taken;         /* as the page had them at the last tick */
     unsigned quiet_ticks;              /* without progress */
     unsigned ending_ticks;             /* since its fault or LINK_STOP */
-    uint64_t memory_max;               /* api_memory_max when the worker was started */
+    uint64_t memory_max, files_max;    /* api_memory_max and api_files_max when the worker was started */
     char fault[17];                    /* the id of its fault in the log and in answers; empty: it had none */
 };
 

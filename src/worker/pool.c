@@ -257,9 +257,10 @@ static struct worker *start(struct workers *pool, const struct buffer *load)
     worker->jobs = (struct jobs){TAILQ_HEAD_INITIALIZER(worker->jobs.all), .worker = worker};
     net_stream_bind(worker->stream, &events, worker);
     worker->memory_max = pool->settings->api_memory_max;
+    worker->files_max = pool->settings->api_files_max;
     const struct link_setup setup = {
         .memory_max = worker->memory_max,
-        .files_max = pool->settings->api_files_max,
+        .files_max = worker->files_max,
         .user = pool->options.user,
         .group = pool->options.group,
     };
@@ -297,7 +298,9 @@ static void tick(uv_timer_t *timer)
     struct workers *pool = timer->data;
     for (struct worker **at = &pool->all, *worker; (worker = *at) != NULL;) {
         if (worker->state != WORKER_DEAD) check_progress(worker);
-        if (worker->state == WORKER_SERVING && worker->memory_max != pool->settings->api_memory_max) retire(worker);
+        bool has_old_limits =
+            worker->memory_max != pool->settings->api_memory_max || worker->files_max != pool->settings->api_files_max;
+        if (worker->state == WORKER_SERVING && has_old_limits) retire(worker);
         if (worker->state == WORKER_DEAD && worker_reap(worker)) {
             *at = worker->next;
             memory_free(worker);

@@ -225,7 +225,7 @@ describe("a body packed with gzip", function()
     for _, size in ipairs { 1001, 200000 } do
       local failure = refused(with("gzip", gzip(("x"):rep(size))))
       assert.same({ "too_large", 413 }, { failure.code, failure.status })
-      assert.truthy(failure.message:find("1000 bytes (http_body_bytes_max)", 1, true), failure.message)
+      assert.matches("1000 bytes %(http_body_bytes_max%).*config set http_body_bytes_max=", failure.message)
     end
   end)
 

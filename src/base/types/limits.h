@@ -17,6 +17,7 @@
 #define LIMIT_PEAK_US      UINT64_C(120000000) /* A peak is reported for one to two such periods. */
 
 /* clang-format off */
+/* This also ends the errors of the limits that have no row, because only a single request can exceed them. */
 #define OR_RAISE(setting) ", or raise the limit with `moonclave config set " #setting "=...`"
 /* The rows are sorted by name. The way out of a CLUSTER limit is part of replicated replies, so its text is frozen. */
 #define LIMITS_TABLE(X) \

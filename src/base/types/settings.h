@@ -61,7 +61,7 @@
     X(api_workers,             1, 0, 32, "processes", NODE, false, "number of processes that run api.lua; 0: its routes are not served") \
     X(api_stall_ms,            5000, 100, 600000, "ms", NODE, true, "a worker that does not respond for this long is restarted") \
     X(api_memory_max,          2147483648, 33554432, 1099511627776, "bytes", NODE, true, "memory limit of one worker; Lua may use half of it. A change replaces the workers") \
-    X(api_files_max,           4096, 32, 1048576, "files", NODE, false, "maximum number of open files and sockets of one worker") \
+    X(api_files_max,           4096, 32, 1048576, "files", NODE, true, "maximum number of open files and sockets of one worker. A change replaces the workers") \
     X(command_steps_max,       200000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "maximum number of Lua instructions of one command or query") \
     X(command_memory_max,      268435456, 1048576, 17179869184, "bytes", REPLICATED, true, "maximum memory for the Lua values of one command") \
     X(migrate_steps_max,       2000000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "maximum number of Lua instructions of the app's migrate function") \

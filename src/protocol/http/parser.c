@@ -16,6 +16,7 @@
 #include "protocol/http/http.h"
 
 #include "base/memory.h"
+#include "base/types/limits.h"
 
 #include <http_parser.h>
 #include <string.h>
@@ -157,7 +158,8 @@ static int head_too_large(struct http_connection *connection)
 {
     connection->status = 431;
     error_set(&connection->failure, ERROR_TOO_LARGE,
-              "the request's head has more than %zu bytes (http_head_bytes_max) or %d headers",
+              "the request's head has more than %zu bytes (http_head_bytes_max) or %d headers. "
+              "Send long arguments in the body" OR_RAISE(http_head_bytes_max),
               connection->limits.head_bytes_max, HEADERS_MAX);
     return STOP;
 }
@@ -211,7 +213,9 @@ static int on_value(http_parser *parser, const char *at, size_t size)
 
 static int body_too_large(struct http_connection *connection)
 {
-    error_set(&connection->failure, ERROR_TOO_LARGE, "the request's body has more than %zu bytes (http_body_bytes_max)",
+    error_set(&connection->failure, ERROR_TOO_LARGE,
+              "the request's body has more than %zu bytes (http_body_bytes_max). "
+              "Send the data in several requests" OR_RAISE(http_body_bytes_max),
               connection->limits.body_bytes_max);
     return STOP;
 }

@@ -5,6 +5,7 @@
 #include "protocol/resp/resp.h"
 
 #include "base/memory.h"
+#include "base/types/limits.h"
 
 #include <ctype.h>
 #include <stdlib.h>
@@ -115,7 +116,8 @@ static enum error_code refuse(struct resp_parser *parser, int64_t length, size_t
     if (length >= BULK_IMPLAUSIBLE) *parser = (struct resp_parser){0};
     if (reported) return ERROR_OK;
     if (length > BULK_MAX) return error_set(error, ERROR_TOO_LARGE, "Protocol error: invalid bulk length");
-    return error_set(error, ERROR_TOO_LARGE, "the command has more than %zu bytes", bytes_max);
+    return error_set(error, ERROR_TOO_LARGE, "the command has more than %zu bytes. %s", bytes_max,
+                     limit_way_out(LIMIT_COMMAND_SIZE));
 }
 
 static enum error_code parse_words(struct resp_parser *parser, struct slice input, size_t bytes_max,

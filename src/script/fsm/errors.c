@@ -99,22 +99,34 @@ struct slice fsm_traceback(const struct fsm *fsm)
     return slice_of(fsm->traceback.data + 1, fsm->traceback.size - 1); /* The first byte is a newline. */
 }
 
-/* Ends the message of a call that has exceeded a budget with the way out. */
-static void add_way_out(enum budget_stop stop, char text[FSM_MESSAGE_MAX])
+/* Returns the way out of the budget that has stopped the call, or null. */
+static const char *way_out(const struct fsm *fsm)
 {
-    size_t size = strlen(text);
-    if (stop == BUDGET_STEPS) snprintf(text + size, FSM_MESSAGE_MAX - size, " %s", limit_way_out(LIMIT_COMMAND_STEPS));
-    if (stop == BUDGET_MEMORY)
-        snprintf(text + size, FSM_MESSAGE_MAX - size, ". %s", limit_way_out(LIMIT_COMMAND_MEMORY));
-    if (stop == BUDGET_BLOCK) snprintf(text + size, FSM_MESSAGE_MAX - size, ". %s", limit_way_out(LIMIT_RESULT_SIZE));
+    switch (fsm->budget.stop) {
+    case BUDGET_STEPS:
+        return fsm->migrating ? "Leave a part of the work to later commands" OR_RAISE(migrate_steps_max)
+                              : limit_way_out(LIMIT_COMMAND_STEPS);
+    case BUDGET_MEMORY:
+        return fsm->migrating ? "Leave a part of the work to later commands" OR_RAISE(migrate_memory_max)
+                              : limit_way_out(LIMIT_COMMAND_MEMORY);
+    case BUDGET_BLOCK: return limit_way_out(LIMIT_RESULT_SIZE);
+    default: return NULL;
+    }
+}
+
+const char *fsm_failure_with_way_out(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
+{
+    size_t size = strlen(fsm_failure_text(fsm, text));
+    const char *period = fsm->budget.stop == BUDGET_STEPS ? "" : "."; /* that message ends with a question */
+    if (way_out(fsm) != NULL) snprintf(text + size, FSM_MESSAGE_MAX - size, "%s %s", period, way_out(fsm));
+    return text;
 }
 
 /* Appends a map with "code", "message" and perhaps "traceback". */
 void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
 {
     char text[FSM_MESSAGE_MAX];
-    fsm_failure_text(fsm, text);
-    add_way_out(fsm->budget.stop, text);
+    fsm_failure_with_way_out(fsm, text);
     bool traced = fsm->budget.stop <= BUDGET_STACK && fsm->traceback.size > 0;
     struct mp_map map = mp_map_begin(reply);
     mp_put_text(&map, "code", error_name(ERROR_COMMAND_FAILED));

@@ -173,6 +173,8 @@ const char *fsm_push_declared_arguments(lua_State *L, const char *name, struct s
 int fsm_trace(lua_State *L); /* The message handler. It writes the traceback, and returns the error unchanged. */
 /* Writes the text of the error on top of the Lua stack, and returns `text`. */
 const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
+/* Returns the same text. If the call has exceeded a budget, the way out follows it. */
+const char *fsm_failure_with_way_out(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 void fsm_write_failure(struct fsm *fsm, struct buffer *reply);
 /* Has the open transaction grown the state, which had `before` bytes, to more than state_bytes_max? */
 bool fsm_is_full(const struct fsm *fsm, uint64_t before);

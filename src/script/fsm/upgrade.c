@@ -131,7 +131,7 @@ static enum error_code migrate(const struct fsm *fsm, struct fsm *next, struct e
     if (code == ERROR_OK && !fsm_is_full(next, bytes)) {
         state_commit(next->state);
     } else {
-        const char *reason = code == ERROR_OK ? fsm_full_text(next, text) : fsm_failure_text(next, text);
+        const char *reason = code == ERROR_OK ? fsm_full_text(next, text) : fsm_failure_with_way_out(next, text);
         state_rollback(next->state);
         code = error_set(error, code == ERROR_INTERNAL || code == ERROR_TIMEOUT ? code : ERROR_SCRIPT,
                          "migrate from version %" PRId64 ": %s", fsm->version, reason);

@@ -134,7 +134,8 @@ void redis_end_step(struct redis_call *call, size_t begun, enum step_kind kind, 
     struct redis_client *client = call->client;
     if (client->steps.size - begun > redis_bytes_max(client)) {
         client->steps.size = begun;
-        resp_error(&call->out, "ERR the command has more than %zu bytes (entry_bytes_max)", redis_bytes_max(client));
+        resp_error(&call->out, "ERR the command has more than %zu bytes. %s", redis_bytes_max(client),
+                   limit_way_out(LIMIT_COMMAND_SIZE));
         return;
     }
     const struct step step = {(uint32_t)(client->steps.size - begun - sizeof step), kind};

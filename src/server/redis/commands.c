@@ -83,7 +83,8 @@ static bool may_queue(struct redis_call *call)
     const struct redis_queue *queued = &call->client->queued;
     size_t max = redis_bytes_max(call->client);
     bool has_space = queued->requests.bytes.size + queued->own.bytes.size <= max;
-    if (!has_space) resp_error(&call->out, "ERR the transaction has more than %zu bytes (entry_bytes_max)", max);
+    if (!has_space)
+        resp_error(&call->out, "ERR the transaction has more than %zu bytes. Split it" OR_RAISE(entry_bytes_max), max);
     return has_space;
 }
 

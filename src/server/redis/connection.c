@@ -303,6 +303,9 @@ static bool read_commands(struct redis_client *client)
                                           redis_bytes_max(client), &redis->command, &used, &error);
         if (code == ERROR_OK && used == 0) return true;
         if (code != ERROR_OK) {
+            if (code == ERROR_TOO_LARGE && connection_is_anonymous(&client->base))
+                error_set(&error, code, "the command has more than %zu bytes: send AUTH first",
+                          redis_bytes_max(client));
             resp_error(&call.out, "ERR %s", error.text);
             client->quits = code == ERROR_BAD_REQUEST;
             client->aborted = client->multi;
