@@ -194,6 +194,10 @@ local function ports_of(node)
       node.log_reads[#node.log_reads + 1] = { token = token, first = first, last = last, max_bytes = max_bytes }
     end,
     snapshot = function(job) node.jobs[#node.jobs + 1] = job end,
+    -- Only where the world has `disk_bytes`, the size of each disk. `node.disk_bytes` overrides it.
+    measure_disk = world.options.disk_bytes and function(incoming)
+      node.jobs[#node.jobs + 1] = { kind = "measure", incoming = incoming }
+    end or nil,
     send = function(to, frame, name) packet("message", to, { frame = frame, name = name }) end,
     forward = function(to, request_id, request) packet("forward", to,
       { request_id = request_id, request = request }) end,
@@ -373,8 +377,12 @@ function Node:work(max)
   while #self.jobs > 0 and done < (max or math.huge) and not self.fatal do
     local job = table.remove(self.jobs, 1)
     if files.in_log_order[job.kind] then self:flush() end
-    local report = files.carry_out(self.disk, job)
-    if report then self.host:snapshot_done(report) end
+    if job.kind == "measure" then
+      self.host:disk_measured(files.measure(self.disk, job, self.disk_bytes or self.world.options.disk_bytes))
+    else
+      local report = files.carry_out(self.disk, job)
+      if report then self.host:snapshot_done(report) end
+    end
     done = done + 1
   end
   return done > 0

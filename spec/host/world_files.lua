@@ -5,7 +5,7 @@
 local base = require "native.base"
 local formats = require "native.formats"
 
-local M = { in_log_order = { finish = true, install = true, compact = true } }
+local M = { in_log_order = { finish = true, install = true, compact = true, measure = true } }
 
 -- A process begins: what no pointer names is gone. Answers the empty list of jobs.
 function M.open(disk)
@@ -81,6 +81,15 @@ function M.carry_out(disk, job)
   if not report then return nil end
   report.kind, report.token = job.kind, job.token
   return report
+end
+
+-- Deletes what the job releases, and returns the measurement of a disk of `size` bytes.
+function M.measure(disk, job, size)
+  if job.incoming then disk.incoming = nil end
+  local log = #table.concat(disk.entries, "", disk.base.index + 1)
+  local snapshots = (disk.incoming and #disk.incoming.bytes or 0) + (disk.taking and #disk.taking.bytes or 0)
+  for _, snapshot in pairs(disk.snapshots) do snapshots = snapshots + #snapshot.bytes end
+  return { free = math.max(size - log - snapshots, 0), log = log, snapshots = snapshots, overhead = 4096 }
 end
 
 -- ---- the machine: how many bytes follow, its hash and each command's body ----

@@ -120,6 +120,7 @@ static int new (lua_State *L)
     if (!has_function(L, "ports", "policy")) ports.policy = NULL;
     if (!has_function(L, "ports", "store_consistency")) ports.store_consistency = NULL;
     if (!has_function(L, "ports", "evidence")) ports.dump_divergence = NULL;
+    if (!has_function(L, "ports", "measure_disk")) ports.measure_disk = NULL;
     struct machine machine = world_machine;
     if (!has_function(L, "machine", "configure")) machine.configure = NULL;
     if (!has_function(L, "machine", "bytes")) machine.bytes = NULL;
@@ -312,6 +313,16 @@ static int snapshot_done(lua_State *L)
     }
     host_snapshot_done(world->host, &report);
     blob_unref(report.bytes.blob);
+    return finish(world, 0);
+}
+
+/* host:disk_measured{free=, log=, snapshots=, overhead=}, in bytes */
+static int disk_measured(lua_State *L)
+{
+    struct world *world = check_world(L);
+    const struct host_disk disk = {field_u64(L, 2, "free"), field_u64(L, 2, "log"), field_u64(L, 2, "snapshots"),
+                                   field_u64(L, 2, "overhead")};
+    host_disk_measured(world->host, &disk);
     return finish(world, 0);
 }
 
@@ -697,6 +708,7 @@ int luaopen_native_host(lua_State *L)
         {"persisted", persisted},
         {"bootstrapped", bootstrapped},
         {"snapshot_done", snapshot_done},
+        {"disk_measured", disk_measured},
         {"log_read", log_read},
         {"hello", hello},
         {"refused", refused},

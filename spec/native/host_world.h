@@ -207,6 +207,12 @@ static inline void port_send_clock_request(void *context, const struct raft_id *
     call(context, 1, 0);
 }
 
+static inline void port_measure_disk(void *context, const struct host_release *release)
+{
+    lua_pushboolean(begin(context, PORTS, "measure_disk"), release->incoming);
+    call(context, 1, 0);
+}
+
 static inline void port_send_state_note(void *context, const struct raft_id *to, struct slice note)
 {
     lua_State *L = begin(context, PORTS, "send_state_note");
@@ -591,6 +597,7 @@ static const struct host_ports world_ports = {
     .bootstrap = port_bootstrap,
     .log_read = port_log_read,
     .snapshot = port_snapshot,
+    .measure_disk = port_measure_disk,
     .send = port_send,
     .forward = port_forward,
     .forward_reply = port_forward_reply,

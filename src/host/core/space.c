@@ -16,6 +16,7 @@ uint64_t host_disk_needed(uint64_t snapshot_bytes, uint64_t overhead_bytes)
     return 2 * snapshot_bytes + snapshot_bytes / 8 + 2 * overhead_bytes;
 }
 
+/* The two snapshots and the eighth of host_disk_needed are 17 / 8 of a snapshot. */
 uint64_t space_size_max(const struct space *space, uint64_t total)
 {
     return less(total, 2 * space->disk.overhead_bytes) / 17 * 8;
@@ -46,7 +47,8 @@ uint64_t space_older(const struct space *space)
     return less(space->disk.snapshot_bytes + space->unmeasured.snapshots, space->newest);
 }
 
-/* Older snapshots count as a part of the reserve, because they can be deleted before the next one begins. */
+/* Older snapshots count as a part of the reserve, because they can be deleted before the next one begins. The floor is
+ * half of the store's overhead, and a 32nd of the next snapshot. */
 uint64_t space_room(const struct space *space)
 {
     uint64_t next = space->high > space->offered ? space->high : space->offered;
@@ -94,8 +96,8 @@ struct limit_use space_limit(const struct space *space)
     return (struct limit_use){host_disk_needed(size, space->disk.overhead_bytes), space_total(space)};
 }
 
-/* The room is given out as the snapshot advances. So entries slow down evenly, and none waits for most of a snapshot.
- */
+/* Seven eighths of the room are given out as the snapshot advances. So entries slow down evenly, and none waits for
+ * most of a snapshot. */
 static uint64_t withheld(const struct space *space)
 {
     if (!space->taking || space->written >= space->begun.size) return 0;

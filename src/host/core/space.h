@@ -45,6 +45,7 @@ struct space {
     uint64_t written;             /* how much of it is written */
     uint64_t offered, offered_us; /* the size of one that a leader offers, and its last message; 0: none */
     bool receiving;               /* that one fits */
+    raft_index offered_index;     /* of the last one that was offered */
 
     /* What members/disks.c has decided. */
     bool idle; /* the node applies few entries (replica/snapshot.c) */

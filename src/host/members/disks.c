@@ -93,6 +93,7 @@ static bool takes_chunk(struct host *host, const struct raft_install_snapshot *i
         space->receiving = space_fits(space, rest, install->offset == 0 ? space_older(space) : 0);
     space->wanted = space->receiving ? 0 : UINT64_MAX;
     space->offered = size;
+    space->offered_index = install->meta.index;
     space->offered_us = host->now_us;
     return space->receiving;
 }
@@ -189,6 +190,15 @@ static void plan(struct host *host)
     if (host_runs(host)) host_step(host, &(struct raft_event){.type = RAFT_EVENT_TIMER}); /* it compacts the log */
 }
 
+/* An interrupted transfer resumes. So a snapshot that this node still needs is deleted only when the room is used up.
+ */
+static bool releases_incoming(const struct host *host)
+{
+    const struct space *space = &host->space;
+    if (space->keep == RAFT_KEEP_TRAILING || space->receiving || host->snapshots->installing != 0) return false;
+    return space->keep == RAFT_KEEP_NOTHING || space->offered_index <= host->apply->committed;
+}
+
 static void measure(struct host *host)
 {
     struct space *space = &host->space;
@@ -201,7 +211,7 @@ static void measure(struct host *host)
     if (host->now_us < space->measure_us && !written) return;
     struct host_release release = {
         .spare = space->keep != RAFT_KEEP_TRAILING,
-        .incoming = space->keep != RAFT_KEEP_TRAILING && !space->receiving && host->snapshots->installing == 0,
+        .incoming = releases_incoming(host),
         .backups_before = space->keep == RAFT_KEEP_NOTHING ? host->snapshots->index : 0,
     };
     space->measuring = true;

@@ -20,7 +20,7 @@ static const struct {
 } overdue_rows[WAITER_STATES] = {
     [WAITER_ARRIVED] = {ERROR_UNAVAILABLE, "no leader could take it in time: it was not done"},
     [WAITER_PARKED] = {ERROR_UNAVAILABLE, "no leader with the app was found in time: it was not done"},
-    [WAITER_COMMAND] = {ERROR_UNAVAILABLE, "it was not proposed in time: it was not done"},
+    [WAITER_COMMAND] = {ERROR_UNAVAILABLE, "the leader was still waiting for disk space: it was not done"},
     [WAITER_QUERY] = {ERROR_UNAVAILABLE, "it was not asked in time"},
     [WAITER_STALE] = {ERROR_UNAVAILABLE, "it was not asked in time"},
     [WAITER_ADMIN] = {ERROR_UNAVAILABLE,
@@ -233,7 +233,8 @@ static void route_inconsistent(struct host *host, struct waiter *waiter)
         forward_or_park(host, waiter);
 }
 
-/* Every attempt is routed, and a command is proposed in the turn that routes it. So its entry has the fence's term. */
+/* Every attempt is routed. A command is proposed in that turn, or waits for disk space while this node leads, and is
+ * routed again in the first turn in which it does not. So its entry has the fence's term. */
 static bool fenced_off(const struct host *host, const struct waiter *waiter)
 {
     uint64_t fence_term = host->system->fence_offset + host->term;

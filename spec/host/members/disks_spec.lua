@@ -1,0 +1,80 @@
+-- The disk plan: what becomes of a snapshot that was received in part, and of commands that wait for space.
+local support = require "host.snapshot_support"
+local world = require "host.world"
+
+describe("a snapshot that was received in part", function()
+  -- n3 has received a part that is larger than an idle node may keep, and is then cut off.
+  local function interrupted()
+    local w = world.cluster { disk_bytes = 1 << 30, settings = {
+      snapshot_log_bytes = 1 << 40, trailing_entries = 0, snapshot_chunk_bytes = 1000, snapshot_window = 1,
+      history_bytes = 0,
+    } }
+    w:isolate "n3"
+    support.write(w, 5, 10000)
+    assert.equal("ok", (w.n1:run_admin "snapshot"))
+    local deliver = w.deliver
+    function w.deliver(_, packet)
+      if w.n3.disk.incoming and #w.n3.disk.incoming.bytes >= 30000 then w:isolate "n3" end
+      deliver(w, packet)
+    end
+    w:heal "n3"
+    w:advance(500)
+    w.deliver = nil
+    assert.equal(30000, #w.n3.disk.incoming.bytes)
+    return w
+  end
+
+  it("is kept by an idle node that still needs it, so that the transfer can resume", function()
+    local w <close> = interrupted()
+    w:advance(20000)
+    assert.equal(30000, w.n3.disk.incoming and #w.n3.disk.incoming.bytes)
+    w:heal "n3"
+    w:advance(5000)
+    assert.equal(5, #w.n3.machine.commands)
+  end)
+
+  it("is deleted when the log has no room", function()
+    local w <close> = interrupted()
+    w.n3.disk_bytes = 30000
+    w:advance(20000)
+    assert.is_nil(w.n3.disk.incoming)
+  end)
+end)
+
+describe("a command that waits for disk space", function()
+  -- The command does not fit beside the reserve of n1.
+  local function waiting(options)
+    local w = world.cluster { disk_bytes = 1 << 30 }
+    w.n1.disk_bytes = 100000
+    w:advance(1500)
+    local request_id = w.n1:submit(("x"):rep(60000), options and options(w))
+    w:settle()
+    assert.is_nil(w.n1:answer(request_id))
+    return w, request_id
+  end
+
+  it("is told the reason at its deadline", function()
+    local w <close>, request_id = waiting(function() return { timeout_ms = 500 } end)
+    w:advance(600)
+    local code, body = w.n1:reply_to(request_id)
+    assert.equal("unavailable", code)
+    assert.matches("disk space", body.message)
+  end)
+
+  it("goes to the next leader", function()
+    local w <close>, request_id = waiting()
+    w.n1:admin("transfer", { id = "n2" })
+    w:advance(500)
+    assert.is_true(w.n2.host:is_leader())
+    assert.equal(1, #w.n2.machine.commands)
+    assert.matches("^ok", w.n1:answer(request_id))
+  end)
+
+  it("is refused in the next term if it has a fence", function()
+    local w <close>, request_id = waiting(function(w) return { term = w.n1.term } end)
+    w.n1:admin("transfer", { id = "n2" })
+    w:advance(500)
+    assert.equal("not_leader", w.n1:answer(request_id))
+    assert.equal(0, #w.n2.machine.commands)
+  end)
+end)
