@@ -230,6 +230,17 @@ describe("time", function()
     end
   end)
 
+  it("ends a restore also in an idle cluster, so that backups work again", function()
+    local w <close> = lone()
+    begin(w, backup(1))
+    local last = #w.n1.disk.entries
+    w:advance(119000)
+    assert.equal("unavailable", (w.n1:run_admin "snapshot"))
+    w:advance(2000)
+    assert.equal("ok", (w.n1:run_admin "snapshot"))
+    assert.equal(last + 1, #w.n1.disk.entries)
+  end)
+
   it("gives up no restore where there is none", function()
     local w <close> = lone()
     write(w, 1)

@@ -26,9 +26,7 @@ void repair_serve(struct host *host, const struct raft_id *to, struct slice note
     if (index < min) {
         divergence->serving.min_index = min;
         raft_status(host->raft, &host->status);
-        /* A restore prevents snapshots. If its operator has gone, it ends only when an entry advances the time. */
-        bool held_up = host->staged->id != 0 && host->apply->applied == host->status.last_index;
-        if (host->status.last_index < min || held_up) propose_one(host, RAFT_NOOP, slice_text(""));
+        if (host->status.last_index < min) propose_one(host, RAFT_NOOP, slice_text(""));
         return;
     }
     divergence->serving.until_us = host->now_us + timeouts_us(host, 2);

@@ -298,6 +298,8 @@ static inline bool restore_is_staged(const struct host *host)
 }
 void restore_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 enum error_code apply_restore(struct host *host, const struct raft_entry *entry);
+uint64_t restore_expires_ms(const struct host *host); /* Returns the stamp that ends the restore, or MACHINE_NEVER. */
+
 void restore_expire(struct host *host); /* Drops the staged restore if it has made no progress for too long. */
 bool restore_sweep(struct host *host);  /* Frees a slice of the replaced state. Returns true if more is left. */
 void restore_drop(struct host *host);   /* Deletes the staged restore, if there is one. */

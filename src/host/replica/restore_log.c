@@ -362,11 +362,15 @@ enum error_code apply_restore(struct host *host, const struct raft_entry *entry)
     return ERROR_INTERNAL;
 }
 
+uint64_t restore_expires_ms(const struct host *host)
+{
+    return restore_is_staged(host) ? host->staged->active_ms + RESTORE_TIMEOUT_MS : MACHINE_NEVER;
+}
+
 void restore_expire(struct host *host)
 {
     struct staged *staged = host->staged;
-    uint64_t now_ms = host->system->clock_ms;
-    if (now_ms - staged->active_ms < RESTORE_TIMEOUT_MS) return;
+    if (host->system->clock_ms < restore_expires_ms(host)) return;
     host_log(host, LOG_LEVEL_WARN, "ends the restore that began at index %" PRIu64 ": no data has arrived for %d s",
              staged->id, RESTORE_TIMEOUT_MS / 1000);
     restore_drop(host);

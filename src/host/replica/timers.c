@@ -100,7 +100,7 @@ raft_index propose_time(struct host *host, uint64_t min_ms)
     return batch->last;
 }
 
-/* Returns the replicated time at which a timer or the idempotency keys need an entry, or MACHINE_NEVER. */
+/* Returns the stamp at which a timer, the idempotency keys or an abandoned restore need an entry, or MACHINE_NEVER. */
 static uint64_t entry_due_ms(const struct host *host, uint64_t now_ms)
 {
     const struct sessions *sessions = &host->system->sessions;
@@ -108,7 +108,8 @@ static uint64_t entry_due_ms(const struct host *host, uint64_t now_ms)
     uint64_t gap_ms = keys_entry_due_ms(&sessions->keys, &host->settings, passed_ms);
     if (gap_ms == 0) return 0;
     uint64_t keys_ms = gap_ms == KEYS_NEVER ? MACHINE_NEVER : sessions->clock_ms + gap_ms;
-    return keys_ms < host->apply->timers.due_ms ? keys_ms : host->apply->timers.due_ms;
+    uint64_t due_ms = keys_ms < host->apply->timers.due_ms ? keys_ms : host->apply->timers.due_ms;
+    return restore_expires_ms(host) < due_ms ? restore_expires_ms(host) : due_ms;
 }
 
 /* A leader that cannot propose now tries again after a heartbeat. */
