@@ -8,14 +8,14 @@
  *   replica:skip(entry)               Announces a SKIP, before the entry that it skips is applied.
  *   replica:apply(entry) -> outcome   Returns { code, answer, bytes (of the answer), ran (the app was called),
  *                                     took_us, loaded (it brought an app), written = list of { path_hash, key },
- *                                     timers = list of { answer, body = { name, argument }, code, due, timer } }
+ *                                     timers = list of { answer, body = { name, argument }, code, due, late_ms,
+ *                                     timer } }
  *   replica:upgrade(bundle) -> from, to    Switches to another app, and ignores later DEPLOYs. Needs an app.
  *   replica:get(keys) -> value;  replica:hash() -> 16 hexadecimal digits
  *
  * Errors are raised as { code, message }.
  */
 #include "host/replica/replica.h"
-#include "script/sandbox/budget.h"
 
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -58,11 +58,13 @@ static void on_loaded(void *context, struct slice bundle, struct slice config)
 
 static void on_fired(void *context, const struct machine_timer *timer, const struct reply *reply)
 {
-    struct mp_map map = mp_map_begin(&((struct replica *)context)->fired);
+    struct replica *replica = context;
+    struct mp_map map = mp_map_begin(&replica->fired);
     mp_write_raw(mp_put(&map, "answer"), reply->body);
     mp_write_raw(mp_put(&map, "body"), timer->body);
     mp_put_text(&map, "code", error_name(reply->code));
     mp_put_u64(&map, "due", timer->due_ms);
+    mp_put_u64(&map, "late_ms", system_now_ms(replica->host->system) - timer->due_ms);
     mp_put_u64(&map, "timer", timer->id);
 }
 

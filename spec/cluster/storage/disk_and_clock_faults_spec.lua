@@ -323,6 +323,8 @@ return fsm
 
     run("backup", c.folder .. "/backup")
     c:stop "n1"
+    local replayed = select(2, cluster.moonclave("inspect", "replay", c.nodes.n1.data))
+    assert.near(0, tonumber(replayed:match ".*, (%d+) ms late"), DAY_MS / 100)
     cluster.remove(c.nodes.n1.data)
     c:start()
     assert.matches("restored", run("restore", c.folder .. "/backup", "--yes"))

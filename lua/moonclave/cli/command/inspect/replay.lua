@@ -149,7 +149,7 @@ function Run:print(entry, outcome, changes, other)
       io.write("    and ", #outcome.timers - SHOWN, " more timers (--all)\n")
       break
     end
-    io.write(("    timer %d, %d ms late: %s %s => %s\n"):format(one.timer, entry.time_ms - one.due, one.body[1],
+    io.write(("    timer %d, %d ms late: %s %s => %s\n"):format(one.timer, one.late_ms, one.body[1],
       self:text(one.body[2]), self:answer(one)))
   end
   if outcome.bytes ~= "" or outcome.code ~= "ok" then
