@@ -9,6 +9,7 @@
  */
 #include "sim/disk/internal.h"
 
+#include "host/replica/replica.h"
 #include "raft/entry.h"
 
 #include <inttypes.h>
@@ -36,7 +37,7 @@ bool capacity_refuses(struct sim_node *node, uint64_t bytes)
 static bool takes_snapshots(const struct sim_node *node)
 {
     bool consistent = host_divergence(node->host)->consistency == HOST_CONSISTENT;
-    return consistent && host_halted(node->host) == 0 && !node->machine.staging;
+    return consistent && host_halted(node->host) == 0 && !restore_is_staged(node->host);
 }
 
 static void enlarge(struct sim_node *node)
