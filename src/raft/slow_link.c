@@ -7,8 +7,8 @@
  * receiver tells it with RECEIVING, which travels in the other direction and does not wait behind those bytes.
  *
  * A sign of life only delays elections, which is always safe. It acknowledges no entry, confirms no read and extends no
- * lease. It counts for a limited time after the last complete message, so that a leader whose link has almost failed
- * is still replaced.
+ * lease. It counts for a limited time after the last complete message, so a leader whose link does not even carry
+ * heartbeats is still replaced. A leader whose link does stays leader, however long its entries take.
  *
  * Reads and leases need real heartbeats and answers. So for an election timeout after a sign of life these are marked
  * as urgent, and the transport lets them overtake the data.

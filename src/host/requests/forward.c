@@ -136,8 +136,8 @@ void forward_reconsider(struct host *host)
 static void give_up(struct host *host, struct waiter *waiter)
 {
     answer_later(host, waiter, ERROR_TIMEOUT,
-                 "the leader was lost before it answered, so the request may or may not have been done: check the "
-                 "state, or send commands with an idempotency key, which are retried safely");
+                 "the leader was lost before it answered, so the request may or may not have been done: send it again "
+                 "if it has an idempotency key, otherwise check the state first");
 }
 
 void forward_gone(struct host *host, const struct raft_id *id)
