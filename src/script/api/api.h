@@ -54,8 +54,8 @@ struct api_ports {
 
 struct api *api_new(const struct api_ports *ports); /* Copies the ports. */
 /* Cancels all exchanges and calls api.stop(). Null is allowed. */
-size_t api_memory_used(const struct api *api); /* Returns the bytes that count against ports.memory_max. */
 void api_free(struct api *api);
+size_t api_memory_used(const struct api *api); /* Returns the bytes that count against ports.memory_max. */
 
 /* Loads api.lua from the bundle into a new Lua state, calls its start(config), and then calls stop() of the previous
  * app. Handlers finish in the state that they began in. An app without api.lua has no routes. `config` is one msgpack
