@@ -2,7 +2,7 @@
 -- with cjson, cmsgpack, struct and bit, is moonclave.lua51.
 --
 -- A `run` has what one call of a script needs: state, ctx, database, read_only, denied (as ctx.denied), and resp,
--- which is 2 or 3, and code, which has the `text`. With `checked`, no call of the script skips `check`.
+-- which is 2 or 3. With `checked`, no call of the script skips `check`.
 local keyspace = require "keyspace"
 local lua51 = require "moonclave.lua51"
 local parse = require "parse"
@@ -80,7 +80,8 @@ function to_value(reply, resp)
   if kind ~= "table" or reply.ok or reply.err then return reply == true and 1 or reply end
   if reply[1] ~= nil then return to_list(reply, resp) end
   if reply.none or reply.block then return to_value(nil, resp) end
-  if reply.receivers then return { receivers_of_publish = reply.receivers } end
+  -- Subscriptions are not replicated, so their number is known only to the node that writes the reply.
+  if reply.receivers then return lua51.unknown({ receivers_of_publish = reply.receivers }, NO_COUNT) end
   if resp == 2 then
     return reply.keyed and to_pairs(reply.keyed, 2) or reply.text
       or to_list(reply.map or reply.set or reply.pairs or reply, 2)
@@ -100,6 +101,7 @@ local function to_named(value, resp, depth)
   if type(value.ok) == "string" then return { ok = line_of(value.ok) } end
   if type(value.receivers_of_publish) == "string" then return { receivers = value.receivers_of_publish } end
   if type(value.double) == "number" then return value.double end
+  if type(value.double) == "table" and value.double.receivers_of_publish then return refusal(NO_COUNT) end
   if type(value.big_number) == "string" then return { big_number = (value.big_number:gsub("[\r\n]", " ")) } end
   local verbatim, list = value.verbatim_string, {}
   if type(verbatim) == "table" and type(verbatim.format) == "string" and type(verbatim.string) == "string" then
@@ -143,9 +145,7 @@ end
 function calls.run(run, label, code, ...)
   local done, value, source, line = lua51.call(run, code, ...)
   if done then return to_reply(value, run.resp, 1) end
-  local text = calls.error_text(value)
-  if run.published and text:find "table" then text = ("%s (%s)"):format(text, NO_COUNT) end
-  return { err = line_of(("%s script: %s, on %s:%s."):format(text, label, source, line)) }
+  return { err = line_of(("%s script: %s, on %s:%s."):format(calls.error_text(value), label, source, line)) }
 end
 
 -- ---- redis.call ----
@@ -158,26 +158,6 @@ local function asks_to_block(args)
   for i = args[1]:upper() == "GROUP" and 4 or 1, #args do
     local word = args[i]:upper()
     if word == "BLOCK" or word == "STREAMS" then return word == "BLOCK" end
-  end
-end
-
--- Subscriptions are not replicated, so a script gets a placeholder from PUBLISH, which becomes the number in its reply.
--- Arithmetic and `<` fail on the placeholder by themselves. `==` would be false without an error, so this function
--- looks for it in the text: next to the call, or next to the variable that the result is assigned to.
-local function compares_receivers(text)
-  local code, at = text:lower(), 0
-  while true do
-    at = code:find("publish", at + 1, true)
-    if not at then return false end
-    local before, open = code:sub(math.max(at - 100, 1), at - 1):match "^(.-)[%w_.]+%s*(%(%s*['\"])$"
-    if before and code:find("^['\"]", at + #"publish") then
-      local name = before:match "([%w_]+)%s*=%s*$"
-      if before:find "[=~]=[%s(]*$" or code:find("^%b()[%s)]*[=~]=", at - #open) then return true end
-      if name and (code:find("%f[%w_]" .. name .. "%s*[=~]=", at) or code:find("[=~]=%s*" .. name .. "%f[^%w_]", at))
-      then
-        return true
-      end
-    end
   end
 end
 
@@ -208,10 +188,6 @@ local function check(run, name, args)
   if run.read_only and row[1] == "command" and not name:upper():find "SCAN$" then
     return nil, "Write commands are not allowed from read-only scripts."
   end
-  if row == commands.PUBLISH and not run.published then
-    if compares_receivers(run.code.text) then return nil, NO_COUNT end
-    run.published = true
-  end
   if row.blocks and name:find "^[Xx]" and asks_to_block(args) then
     return nil, name .. " command is not allowed with BLOCK option from scripts"
   end
@@ -229,7 +205,7 @@ end
 
 local UNCHECKED = {} -- the rows that need no check but that of their arity
 for name, row in pairs(commands) do
-  if not (row.noscript or row.blocks or name == "PUBLISH") then UNCHECKED[name], UNCHECKED[name:lower()] = row, row end
+  if not (row.noscript or row.blocks) then UNCHECKED[name], UNCHECKED[name:lower()] = row, row end
 end
 
 -- Makes redis.call or redis.pcall. `failed` is called with the error.

@@ -45,10 +45,17 @@ describe("subscribers of the Redis port", function()
     end
     assert.equal(2, script "return CALL")
     assert.same({ "sent", 2 }, script "local n = CALL return { 'sent', n }")
+    assert.equal("number", script "local n = CALL return n ~= nil and n ~= 'OK' and type(n)")
+    assert.equal(1, script "local n = CALL n = 0 if n == 0 then return 1 end")
     assert.equal(1, script "CALL if ARGV[1] == nil then return 1 end")
     for _, text in ipairs { "return CALL + 1", "return CALL > 0", "if CALL == 0 then return 1 end", "return 0 ~= CALL",
-      "local n = CALL if n == 0 then return 1 end" } do
-      assert.matches("a script can return the result of PUBLISH, but cannot compute", script(text).err, 1, true)
+      "local n = CALL if n == 0 then return 1 end", "local n = CALL local alias = n return alias == 0",
+      "local t, zero = { CALL }, 0 return zero == t[1]", "return CALL == 1e6", "return CALL == CALL", "return 1 < CALL",
+      "return ({ [2] = 'two' })[CALL]", "return rawequal(CALL, 2)", "return tonumber(CALL)", "return tostring(CALL)",
+      "return 'to ' .. CALL", "return cjson.encode { CALL }", "return cmsgpack.pack(CALL)", "return math.max(CALL, 1)",
+      "return redis.sha1hex(CALL)", "return redis.pcall('SET', 'k', CALL)", "return { double = CALL }" } do
+      assert.matches("a script can return the result of PUBLISH, but cannot compute", script(text).err, 1, true,
+        text)
     end
     two:close()
     counts(asker, "news", 0)

@@ -73,7 +73,7 @@ local function evaluator(by_sha, read_only)
     local scripts = state.scripts
     local script = scripts and scripts[sha] or fail("No matching script. Please use EVAL.", "NOSCRIPT")
     local run = run_of(state, ctx, database, read_only, script.writes)
-    run.variables, run.code = { KEYS = keys, ARGV = others }, script
+    run.variables = { KEYS = keys, ARGV = others }
     return calls.run(run, sha, script)
   end
 end
@@ -153,7 +153,6 @@ local function caller(read_only)
     local library = all.libraries[all.owners[lower] or fail "Function not found"]
     local about, keys, others = library.functions[lower], split(args, "Bad number of keys provided")
     local run = run_of(state, ctx, database, read_only, not about.flags["no-writes"])
-    run.code = library
     return calls.run(run, about.name, open_library(library)[lower] or fail "Function not found", keys, others)
   end
 end

@@ -67,4 +67,11 @@ function lua51.sha1(text) end
 ---@return string[]?
 function lua51.strings(...) end
 
+---Makes a stand-in for a number that is not known yet. A script can keep it, return it and ask for its `type`. Whatever
+---depends on the number, such as a comparison, raises `message`. The app sees a table with copies of `fields`.
+---@param fields table
+---@param message string
+---@return table unknown
+function lua51.unknown(fields, message) end
+
 return lua51

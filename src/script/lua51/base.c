@@ -84,7 +84,7 @@ static int base_xpcall(lua_State *L)
 static int base_type(lua_State *L)
 {
     luaL_checkany(L, 1);
-    lua_pushstring(L, luaL_typename(L, 1));
+    lua_pushstring(L, lua51_is_unknown(L, 1) ? "number" : luaL_typename(L, 1));
     return 1;
 }
 
@@ -92,6 +92,7 @@ static int base_type(lua_State *L)
 static int base_tostring(lua_State *L)
 {
     luaL_checkany(L, 1);
+    lua51_check_known(L, 1);
     if (lua51_push_handler(L, 1, "__tostring")) {
         lua_pushvalue(L, 1);
         lua_call(L, 1, 1);
@@ -156,6 +157,8 @@ static void check_raw(lua_State *L, int count)
 {
     for (int i = 1; i <= count; i++) luaL_checkany(L, i);
     lua_settop(L, count);
+    lua51_check_known(L, 1);
+    lua51_check_known(L, 2);
     if (lua_type(L, 2) == LUA_TSTRING) budget_charge_bytes(L, lua_rawlen(L, 2));
 }
 

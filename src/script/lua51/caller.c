@@ -16,6 +16,7 @@ static bool push_strings(lua_State *L, int first, int last)
     for (; i <= last; i++) {
         char text[NUMBER_TEXT_MAX];
         int type = lua_type(L, i);
+        if (type == LUA_TTABLE) lua51_check_known(L, i);
         if (type == LUA_TSTRING)
             lua_pushvalue(L, i);
         else if (type == LUA_TNUMBER)

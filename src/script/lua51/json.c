@@ -106,6 +106,7 @@ static void encode_table(lua_State *L, int at, int depth)
 static void encode(lua_State *L, int depth)
 {
     int at = lua_gettop(L);
+    lua51_check_known(L, at);
     switch (lua_type(L, at)) {
     case LUA_TSTRING: encode_string(L, value_text(L, at)); break;
     case LUA_TNUMBER: encode_number(L, at); break;

@@ -42,6 +42,7 @@ int lua51_call_app(lua_State *L, int arguments)
 static int call_app(lua_State *L)
 {
     if (!budget_of(L)->lua51) return luaL_error(L, "only a script can call this function");
+    for (int at = 1; at <= lua_gettop(L); at++) lua51_check_known(L, at);
     lua_pushvalue(L, lua_upvalueindex(1));
     lua51_get(L, SLOT_RUN);
     lua_rotate(L, 1, 2);
@@ -98,6 +99,7 @@ void lua51_import(lua_State *L, int depth, bool read_only)
     /* A function may be the script's own, which must not get the run as an argument. */
     if (type == LUA_TFUNCTION && !read_only) luaL_error(L, "only lua51.globals can give a function to a script");
     luaL_checkstack(L, 12, NULL);
+    if (lua51_is_unknown(L, at)) return;
     if (type == LUA_TNUMBER) lua_pushnumber(L, lua51_one_nan(lua_tonumber(L, at)));
     if (type == LUA_TFUNCTION && lua_tocfunction(L, at) != lua51_call_command) lua_pushcclosure(L, call_app, 1);
     if (type == LUA_TUSERDATA || type == LUA_TTABLE) {
@@ -362,8 +364,9 @@ static void open_metatable(lua_State *L, enum lua51_slot of_app, enum lua51_slot
 void lua51_provide(lua_State *L, const char *name)
 {
     static const luaL_Reg functions[] = {
-        {"call", module_call}, {"caller", lua51_caller}, {"check", module_check},    {"globals", module_globals},
-        {"keys", module_keys}, {"sha1", lua51_sha1},     {"strings", lua51_strings}, {NULL, NULL},
+        {"call", module_call},       {"caller", lua51_caller},   {"check", module_check},
+        {"globals", module_globals}, {"keys", module_keys},      {"sha1", lua51_sha1},
+        {"strings", lua51_strings},  {"unknown", lua51_unknown}, {NULL, NULL},
     };
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->modules);
     int modules = lua_gettop(L);

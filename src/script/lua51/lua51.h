@@ -66,6 +66,7 @@ void lua51_tables_open(lua_State *L);
 int lua51_event(lua_State *L);             /* Compiled code calls it with an enum bytecode_event and a value. */
 bool lua51_is_table(lua_State *L, int at); /* Is it a table that a script can change? */
 void lua51_new_table(lua_State *L, int elements, int fields);
+void lua51_push_own(lua_State *L, int at);    /* Pushes the table's own private metatable, made if necessary. */
 void lua51_put(lua_State *L, int at);         /* Does lua_rawset on a script's table. Raises for a view. */
 void lua51_will_change(lua_State *L, int at); /* Call it before lua_rawseti. Raises for a view. */
 /* Pushes a list of the table's keys in the order of `pairs`, and returns their number. Some may have been deleted. */
@@ -77,6 +78,11 @@ int lua51_getmetatable(lua_State *L);
 int lua51_setmetatable(lua_State *L);
 /* Pushes a field of the metatable that the script has set. Returns false, and pushes nothing, if there is none. */
 bool lua51_push_handler(lua_State *L, int at, const char *event);
+
+/* ---- unknown.c ---- */
+int lua51_unknown(lua_State *L);
+bool lua51_is_unknown(lua_State *L, int at);
+void lua51_check_known(lua_State *L, int at); /* Raises if the value is an unknown number. */
 
 /* ---- numbers.c ---- */
 bool lua51_to_number(lua_State *L, int at, double *number); /* Also converts a string. */

@@ -83,6 +83,7 @@ static void pack_table(lua_State *L, int at, int depth)
 static void pack(lua_State *L, int depth)
 {
     int at = lua_gettop(L), type = lua_type(L, at);
+    lua51_check_known(L, at);
     if (type == LUA_TSTRING)
         pack_string(L, value_text(L, at));
     else if (type == LUA_TNUMBER)

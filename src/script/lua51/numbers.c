@@ -44,6 +44,7 @@ int64_t lua51_signed(uint64_t bits, size_t size)
 bool lua51_to_number(lua_State *L, int at, double *number)
 {
     int type = lua_type(L, at);
+    if (type == LUA_TTABLE) lua51_check_known(L, at);
     if (type == LUA_TNUMBER) *number = lua_tonumber(L, at);
     if (type != LUA_TSTRING) return type == LUA_TNUMBER;
     struct slice text = value_text(L, at);

@@ -61,8 +61,7 @@ static bool has_field(lua_State *L, int at, int field)
     return has;
 }
 
-/* Pushes the table's own metatable, and makes it if necessary. */
-static void push_own(lua_State *L, int at)
+void lua51_push_own(lua_State *L, int at)
 {
     if (lua_getmetatable(L, at)) {
         bool own = lua_rawgeti(L, -1, OWN) != LUA_TNIL;
@@ -158,7 +157,7 @@ void lua51_will_change(lua_State *L, int at)
 /* Adds the key to the list in the table's own metatable, unless the list has it. */
 static void list_key(lua_State *L, int at, int key)
 {
-    push_own(L, at);
+    lua51_push_own(L, at);
     int own = lua_gettop(L);
     lua_pushvalue(L, key);
     if (lua_rawget(L, own) == LUA_TNIL) {
@@ -175,7 +174,7 @@ static void keep_sign_of_zero(lua_State *L, int at, int key)
 {
     int top = lua_gettop(L);
     if (lua_rawgeti(L, at, 0) == LUA_TNIL) {
-        push_own(L, at);
+        lua51_push_own(L, at);
         lua_pushvalue(L, key);
         lua_rawseti(L, -2, ZERO);
     }
@@ -306,7 +305,7 @@ int lua51_setmetatable(lua_State *L)
     if (lua51_push_handler(L, 1, "__metatable")) return luaL_error(L, "cannot change a protected metatable");
     lua51_will_change(L, 1);
     budget_charge(L, 64);
-    push_own(L, 1);
+    lua51_push_own(L, 1);
     luaL_setfuncs(L, events, 0);
     lua51_arithmetic(L);
     lua_pushvalue(L, 2);
@@ -397,7 +396,7 @@ int lua51_next(lua_State *L)
     luaL_checktype(L, 1, LUA_TTABLE);
     lua_settop(L, 2);
     if (has_field(L, 1, VIEW)) copy_view(L, 1);
-    push_own(L, 1);
+    lua51_push_own(L, 1);
     bool outdated = lua_isnil(L, 2) && !has_field(L, 1, CURRENT);
     if (lua_isnil(L, 2)) lua_copy(L, 3, 2);
     lua_rawgeti(L, 3, SUCCESSORS);
@@ -423,6 +422,7 @@ int lua51_event(lua_State *L)
     int event = (int)lua_tointeger(L, 1), type = lua_type(L, 2);
     if (event == EVENT_WEIGH) {
         if (type == LUA_TSTRING) budget_charge(L, lua_rawlen(L, 2) / 64);
+        if (type == LUA_TTABLE) lua51_check_known(L, 2);
     } else if (event == EVENT_CONCAT) {
         if (type == LUA_TNUMBER) lua51_prepare_operand(L);
     } else if (event == EVENT_LENGTH) {

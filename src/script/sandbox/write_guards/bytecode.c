@@ -69,6 +69,7 @@ enum {
     JMP = 56,
     EQ = 57,
     EQK = 60,
+    EQI = 61,
     TEST = 66,
     CALL = 68,
     FORLOOP = 73,
@@ -119,6 +120,7 @@ struct function {
     int count, line, registers;
     int last;             /* The RETURN that ends its source. Only trampolines follow. */
     bool is_nil[256];     /* Which of the first constants are nil. */
+    bool is_number[256];  /* Which of them are numbers. */
     bool has_long_string; /* A constant is a long string, which is compared by its bytes. */
 };
 
@@ -185,6 +187,7 @@ static void read_constants(const uint8_t **at, struct function *f)
         int tag = *(*at)++;
         if (tag == LUA_TSTRING + 16) f->has_long_string = true;
         if (tag == LUA_TNIL && i < (int)sizeof f->is_nil) f->is_nil[i] = true;
+        if (tag % 16 == LUA_TNUMBER && i < (int)sizeof f->is_number) f->is_number[i] = true;
         if (tag % 16 == LUA_TSTRING) read_string(at);
         if (tag % 16 == LUA_TNUMBER) *at += tag == LUA_TNUMBER ? sizeof(lua_Integer) : sizeof(lua_Number);
     }
@@ -507,8 +510,9 @@ static void write_51(const struct function *f, int pc, uint32_t word, struct buf
     bool has_key = op == GETTABLE || op == SETTABLE || (op == SELF && !(word & FLAG_K));
     bool is_number = op_of(before) == LOADF && a_of(before) == key && !now.reached;
     if (has_key && !is_number) write_event(out, EVENT_WEIGH, key, f->registers);
-    bool compares = op == EQK ? f->has_long_string : op >= EQ && op < EQK;
+    bool compares = op == EQK ? f->has_long_string || f->is_number[b_of(now)] : op >= EQ && op <= EQI;
     for (int i = op == FORPREP ? 3 : compares; i > 0; i--) write_event(out, EVENT_WEIGH, a + i - 1, f->registers);
+    if (op == EQ) write_event(out, EVENT_WEIGH, b_of(now), f->registers);
     if (op == MOD || op == MODK) word = (uint32_t)(MOVE | a << 7 | a << 16); /* goes on to the MMBIN after it */
     if (op == LEN)
         write_event(out, EVENT_LENGTH, b_of(now), a);

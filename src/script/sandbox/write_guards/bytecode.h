@@ -19,7 +19,7 @@ int bytecode_registers(lua_State *L); /* Returns the number of registers of the 
 #define BYTECODE_EVENT_NAME "__gc"
 enum bytecode_event {
     EVENT_LENGTH, /* The call replaces `#value`. */
-    EVENT_WEIGH,  /* The next instruction takes longer if the value is a long string. */
+    EVENT_WEIGH,  /* The next instruction compares the value, or uses it as a key. */
     EVENT_TABLE,  /* The value is a new table. */
     EVENT_CONCAT, /* The value is an operand of `..`, and the result replaces it. */
 };
