@@ -54,8 +54,6 @@ enum error_code server_start(struct server *server, struct host *host, struct er
     return auth_open(server, error);
 }
 
-/* A node is ready before it knows all that is committed. A new leader needs an entry of its own term for that, and
- * appends tell a follower only about the entries that it has. */
 void server_machine_idle(struct server *server)
 {
     if (!server->waits_for_machine || host_machine_busy(server->host)) return;
@@ -66,6 +64,8 @@ void server_machine_idle(struct server *server)
     }
 }
 
+/* A node is ready before it knows all that is committed. A new leader needs an entry of its own term for that, and
+ * appends tell a follower only about the entries that it has. */
 void server_turn(struct server *server, uint64_t leader_commit)
 {
     struct raft_status status;

@@ -508,8 +508,6 @@ bool console_step(struct console *console, unsigned slice_us, struct buffer *out
                   struct error *error)
 {
     int count = 0, status = LUA_YIELD;
-    const struct state *state = console->ports.state(console->ports.context);
-    if (state != NULL && state_is_open(state) && !console->cancelled) return true;
     console->paused = false;
     console->slice_ns = (uint64_t)slice_us * 1000;
     console->slice_began_ns = budget_cpu_ns();

@@ -120,7 +120,7 @@ void fsm_collect(struct fsm *fsm)
 {
     if (!fsm->L || fsm->budget.running) return;
     lua_settop(fsm->L, 0);
-    budget_collect_if_due(&fsm->budget);
+    budget_collect(&fsm->budget);
 }
 
 void fsm_free(struct fsm *fsm)

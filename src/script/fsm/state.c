@@ -11,9 +11,8 @@
 #include "script/values.h"
 #include "state/readers.h"
 
-#define MOVED_PER_STEP \
-    128 /* Moving elements costs a step for so many bytes of their weight, which are hashed again. \
-         */
+/* Moving elements costs a step for so many bytes of their weight, because they are hashed again. */
+#define MOVED_PER_STEP 128
 
 struct state_table *fsm_table_of(lua_State *L, int at)
 {

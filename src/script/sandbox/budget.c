@@ -232,7 +232,7 @@ void budget_collect(struct budget *budget)
 /* Setting the hook also restarts Lua's count, so the ticks do not depend on the command before. */
 void budget_begin(struct budget *budget)
 {
-    budget_collect_if_due(budget);
+    budget_collect(budget);
     budget->running = true;
     budget->commands++;
     budget->steps_left = (int64_t)budget->steps_max;
@@ -263,11 +263,6 @@ void budget_finish(struct budget *budget, int status)
     if (budget->exhausted || (status == LUA_ERRMEM && budget->stop == BUDGET_RUNS)) budget->stop = memory_stop(budget);
     lua_sethook(budget->L, NULL, 0, 0);
     budget->running = false;
-}
-
-void budget_collect_if_due(struct budget *budget)
-{
-    budget_collect(budget);
 }
 
 void budget_charge(lua_State *L, uint64_t steps)

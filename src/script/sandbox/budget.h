@@ -104,8 +104,6 @@ int64_t budget_begin_script(struct budget *budget);
 void budget_end_script(struct budget *budget, int64_t withheld);
 /* Ends a command whose outermost call has returned `status`: completes `stop`, and removes the hook. */
 void budget_finish(struct budget *budget, int status);
-/* Makes the collection that the next command would begin with, if one is due. Call it between commands. */
-void budget_collect_if_due(struct budget *budget);
 void budget_interrupt(struct budget *budget); /* Makes the next instruction tick. */
 
 /* These two take steps from the budget, and raise when too few are left. */
