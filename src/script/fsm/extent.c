@@ -112,7 +112,7 @@ void fsm_charge_refused(lua_State *L, int at)
     price_value(&price, at, 0);
     budget_expect(L, price.steps);
     if (budget_take(budget, price.steps * (price.has_cycle ? VALUE_DEPTH_MAX : 1))) return;
-    budget_take(budget, price.steps_max);
+    if (budget->steps_left > 0) budget_take(budget, (uint64_t)budget->steps_left);
     budget_interrupt(budget);
 }
 
