@@ -70,7 +70,7 @@ return {
     "bool free = message->term > raft->hard_state.term || free_to_vote(raft, &message->from);",
     "... if (ON) raft_restart_election_timeout(raft);" },
   { "vote_forgotten", "21: the vote is cleared on learning who leads",
-    "raft->heard_us = raft->waiting_since_us = raft->now_us;",
+    "raft->heard_us = raft->waiting_since_us = raft->following.message_us = raft->now_us;",
     "if (ON && !known) raft->hard_state.vote = (struct raft_id){{0}}; ..." },
   { "commit_past_append", "22: a follower commits past prev + n",
     "raft_min(raft->commit_index, prev + count)", "(ON && count > 0 ? raft->commit_index : ...)",
