@@ -415,3 +415,30 @@ describe("the app of a backup", function()
     assert.equal(0, w.n1.machine.replaced)
   end)
 end)
+
+describe("a restore that its client has abandoned", function()
+  local DISK_BYTES = 60000
+
+  -- Sends commands until one is refused, and returns its reply. They would fill the small disks twice.
+  local function until_refused(w)
+    for _ = 1, 2 * DISK_BYTES // 200 do
+      local request_id = w.n1:submit(("x"):rep(200))
+      w:advance(20)
+      local code, body = w.n1:reply_to(request_id)
+      if code ~= "ok" then return code, body end
+    end
+  end
+
+  for title, small in pairs { ["the leader's disk"] = { "n1" }, ["the disks of a majority"] = { "n2", "n3" } } do
+    it("does not let commands fill " .. title .. ", and can still be given up", function()
+      local w <close> = world.cluster { disk_bytes = 1 << 30, settings = NEVER }
+      for _, id in ipairs(small) do w[id].disk_bytes = DISK_BYTES end
+      w:advance(1500)
+      local id = begin(w, backup(1))
+      local code, body = until_refused(w)
+      assert.equal("disk_full", code)
+      assert.matches("restore --abort", body.message, 1, true)
+      assert.equal("ok", (step(w, "abort", id)))
+    end)
+  end
+end)

@@ -27,6 +27,11 @@ bool space_holds(const struct space *space, uint64_t total)
     return total >= 2 * space->low + space->disk.overhead_bytes;
 }
 
+bool space_holds_log(const struct space *space, uint64_t total, uint64_t log_bytes)
+{
+    return space_holds(space, less(total, log_bytes));
+}
+
 uint64_t space_pending_max(const struct space *space, uint64_t total)
 {
     return less(total, 2 * space->high + space->disk.overhead_bytes) / LOG_FACTOR;

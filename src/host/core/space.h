@@ -56,6 +56,7 @@ struct space {
     enum raft_keep keep;
     uint64_t size_max;    /* the largest snapshot that the voters' disks allow */
     uint64_t pending_max; /* the most uncommitted entries that those disks can take */
+    bool log_fits;        /* the disks of a majority hold the log since the newest snapshot beside the next one */
     bool stuck;           /* neither this disk nor those of a majority hold the next snapshot */
     uint64_t probe_us;    /* when a follower without room next answers an append */
 };
@@ -70,6 +71,7 @@ bool space_fits(const struct space *space, uint64_t size, uint64_t freed); /* Wo
 uint64_t space_size_max(const struct space *space, uint64_t total);
 /* Returns whether a disk of `total` bytes holds two of the next snapshots at all. */
 bool space_holds(const struct space *space, uint64_t total);
+bool space_holds_log(const struct space *space, uint64_t total, uint64_t log_bytes); /* And this log beside them? */
 /* Returns how many bytes of entries such a disk can take while none is applied. */
 uint64_t space_pending_max(const struct space *space, uint64_t total);
 void space_estimate(struct space *space, uint64_t weight); /* Sets `low` and `high` for a state of this weight. */

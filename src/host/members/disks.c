@@ -38,19 +38,21 @@ static void compare_voters(struct host *host)
 {
     struct space *space = &host->space;
     uint64_t smallest = UINT64_MAX;
-    size_t voters = 0, holding = 0;
+    size_t voters = 0, holding = 0, fitting = 0;
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
         uint64_t total = total_of(host, member);
         voters += member->votes;
         if (!member->votes || !space_holds(space, total)) continue;
         holding++;
+        fitting += space_holds_log(space, total, host->snapshots->log_bytes);
         if (total < smallest) smallest = total;
     }
     bool majority = holding > voters / 2;
     space->size_max = majority ? space_size_max(space, smallest) : 0;
     uint64_t own = space_total(space); /* A leader that is being removed is not among the voters. */
     space->pending_max = space_pending_max(space, majority && smallest < own ? smallest : own);
+    space->log_fits = fitting > voters / 2;
     space->stuck = !majority && !space_fits(space, space->low, space_older(space));
 }
 

@@ -93,17 +93,30 @@ static void mark_growth(struct host *host, size_t count)
     }
 }
 
-/* Without a snapshot the log only grows. The space that is left is kept for deletes, which are small. */
-static void refuse_large(struct host *host)
+static void refuse_from(struct host *host, size_t bytes_min, const char *text)
 {
     struct waiter *next;
     for (struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first; waiter != NULL; waiter = next) {
         next = waiter->next;
-        if (waiter->body.bytes.size <= SMALL_COMMAND_BYTES || waiter->uncertain) continue;
-        answer_later(host, waiter, ERROR_DISK_FULL,
-                     "the disks have no space for the next snapshot, so commands of more than 1 KiB are refused: free "
-                     "some space, or delete data with smaller commands");
+        if (waiter->body.bytes.size >= bytes_min && !waiter->uncertain)
+            answer_later(host, waiter, ERROR_DISK_FULL, text);
     }
+}
+
+/* Without a snapshot the log only grows. During a restore, the space that is left is kept for its end and for the
+ * snapshot after that. Otherwise it is kept for deletes, which are small. */
+static void refuse_for_space(struct host *host)
+{
+    const struct space *space = &host->space;
+    if (!space->known || host->role != RAFT_LEADER) return;
+    if (restore_is_staged(host) && (!space->log_fits || space_room(space) < space_log_min(space)))
+        refuse_from(host, 0,
+                    "a backup is being restored, and the disks have no space for more commands until that is done: "
+                    "wait, or give it up with `moonclave restore --abort`");
+    else if (space->stuck)
+        refuse_from(host, SMALL_COMMAND_BYTES + 1,
+                    "the disks have no space for the next snapshot, so commands of more than 1 KiB are refused: free "
+                    "some space, or delete data with smaller commands");
 }
 
 static enum error_code propose_batch(struct host *host, size_t count)
@@ -177,7 +190,7 @@ void propose_turn(struct host *host)
 {
     if (!host_runs(host)) return;
     if (host->skips->halted) refuse_all(host);
-    if (host->space.known && host->space.stuck) refuse_large(host);
+    refuse_for_space(host);
     bool more = true;
     while (more && host->waiters.lists[WAITER_COMMAND].count > 0 && host_runs(host)) more = propose_commands(host);
 }
