@@ -17,6 +17,7 @@
 #include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <string.h>
 
 /* ---- the versions that there are ---- */
 
@@ -129,7 +130,8 @@ void deploys_entry_seen(struct sim *sim, const struct raft_entry *entry)
     }
     if (!asked) violate(sim, NULL, "deploy_asked", "index %" PRIu64 " deploys what nobody asked for", entry->index);
     deploys->seen = memory_grow(deploys->seen, deploys->seen_count, &deploys->seen_capacity, sizeof *deploys->seen);
-    deploys->seen[deploys->seen_count++] = (struct sim_deploy_seen){entry->index, entry->term, what};
+    deploys->seen[deploys->seen_count++] =
+        (struct sim_deploy_seen){entry->index, entry->term, what, (entry->flags & RAFT_ENTRY_NO_GROWTH) != 0};
 }
 
 struct sim_switch *deploys_switch_at(struct sim *sim, raft_index index)
@@ -371,6 +373,20 @@ static bool may_be_refused(struct sim *sim, const struct sim_deploy *what, bool 
     return false;
 }
 
+/* Was this deploy applied from an entry that must not grow the state, and did its migrate try that? */
+static bool refused_for_disk(struct sim *sim, const struct sim_deploy *what, const struct reply *reply)
+{
+    static const char reason[] = "disk has no space";
+    if (!memmem(reply->body.data, reply->body.size, reason, sizeof reason - 1)) return false;
+    for (size_t i = 0; i < sim->deploys.seen_count; i++) {
+        const struct sim_deploy_seen *seen = &sim->deploys.seen[i];
+        const struct sim_switch *made = deploys_switch_at(sim, seen->index);
+        bool failed = made && made->term == seen->term && made->code == ERROR_SCRIPT;
+        if (failed && seen->no_growth && same_deploy(&seen->what, what)) return true;
+    }
+    return false;
+}
+
 void deploys_judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
 {
     struct sim *sim = node->sim;
@@ -383,7 +399,7 @@ void deploys_judge(struct sim_node *node, struct sim_admin_request *admin, const
     case ERROR_CONFLICT:
         sound = !admin->deploy.any || sim->options.restores || may_be_refused(sim, &admin->deploy, false);
         break;
-    case ERROR_SCRIPT: sound = !bundle->always_loads; break;
+    case ERROR_SCRIPT: sound = !bundle->always_loads || refused_for_disk(sim, &admin->deploy, reply); break;
     case ERROR_COMMAND_FAILED: sound = may_be_refused(sim, &admin->deploy, true); break;
     default: sound = false;
     }

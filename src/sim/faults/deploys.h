@@ -23,6 +23,7 @@ struct sim_deploy_seen {
     raft_index index;
     raft_term term;
     struct sim_deploy what;
+    bool no_growth; /* the leader has marked it, because a disk is too small for a larger state */
 };
 
 /* The first time that any machine was given code at this index, by INIT, DEPLOY or a restore. */
