@@ -24,6 +24,8 @@ describe("simulated clusters #seeds", function()
     local sums = found.sums
     print(("    %d seeds: %.1f virtual hours, %d steps, %d elections, %d commits, %.0f s of processor time"):format(
       count, sums.virtual_us / 3.6e9, sums.steps, sums["coverage.elections"], sums["coverage.commits"], found.cpu))
+    print(("    %d with slow links, %d with slow calls, %d with small disks"):format(sums["coverage.with_slow_links"],
+      sums["coverage.with_long_calls"], sums["coverage.with_small_disks"]))
     if count < 1000 then return end -- too few to reach everything
     local possible = sim.states()
     for name, met in pairs(sums) do

@@ -37,6 +37,9 @@ struct sim *sim_new(const struct sim_options *options)
     }
     sim->network.stranded = SIM_NOBODY;
     if (options->manual) return sim;
+    if (sim->plan.backlog_max_us > 0) COVER(sim, with_slow_links);
+    if (sim->plan.long_calls > 0) COVER(sim, with_long_calls);
+    if (sim->plan.disk_overhead > 0) COVER(sim, with_small_disks);
     clients_begin(sim);
     faults_begin(sim);
     settings_schedule(sim);

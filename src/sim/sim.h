@@ -165,6 +165,7 @@ struct sim_options {
 /* What a run has met: one row per counter. */
 /* clang-format off */
 #define SIM_COVERAGE_TABLE(X) \
+    X(with_slow_links) X(with_long_calls) X(with_small_disks) /* 1 if the run's plan has them */ \
     X(elections)        /* leaders */ \
     X(commits)          /* indexes committed */ \
     X(commands_ok) X(commands_failed) X(commands_unknown) X(queries_ok) X(queries_failed) X(cancelled) \
