@@ -3,7 +3,7 @@
 local search = require "sim.search"
 local sim = require "moonclave.sim"
 
-local SEEDS = math.max(20, search.budget() // 10)
+local SEEDS = math.max(50, search.budget() // 10) -- Only about one seed in eight loses an entry.
 
 local function all(options)
   options.copies, options.jobs = true, 2
