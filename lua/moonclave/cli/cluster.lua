@@ -221,7 +221,8 @@ end
 -- Waits until every member that answers has applied the entry at `index`. A member that has applied nothing for
 -- APPLY_S is given up, unless it is upgrading the app. Returns the ids of the members that have not confirmed it.
 function cluster:await_applied(index)
-  local waited, unconfirmed, applied = self.client:call("members", nil, self:where(LEADER_S)) or {}, {}, {}
+  local waited, unconfirmed, applied = self.client:call("members", nil, self:where(LEADER_S)), {}, {}
+  if not waited then return { "the other nodes" } end
   local deadline, patience = channel.clock() + self:left(), channel.clock() + APPLY_S
   while waited[1] do
     local addresses, rest = {}, {}

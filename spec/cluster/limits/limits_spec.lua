@@ -20,13 +20,17 @@ end
 return fsm
 ]]
 
+local RAISES = {
+  OR_RAISE = ", or raise the limit with `moonclave config set %s=...`",
+  OR_RAISE_ON_NODE = ", or raise the limit on each node with `moonclave config set %s=... --addr NODE`",
+}
+
 -- The way out of each limit, by the limit's name.
 local WAYS_OUT = {}
 local TABLE = cluster.read_file "src/base/types/limits.h"
 for name, rest in TABLE:gmatch '\n +X%([%u_]+, +"([%l_]+)",[^"]+"[^"]+", ([^\n]+)' do
-  local setting = rest:match "OR_RAISE%(([%l_]+)%)"
-  WAYS_OUT[name] = rest:match '^"([^"]+)"' ..
-    (setting and ", or raise the limit with `moonclave config set " .. setting .. "=...`" or "")
+  local macro, setting = rest:match "(OR_RAISE[%u_]*)%(([%l_]+)%)"
+  WAYS_OUT[name] = rest:match '^"([^"]+)"' .. (RAISES[macro] or ""):format(setting)
 end
 
 -- A scenario's view of its limit, on the node `node` of the cluster `c`.

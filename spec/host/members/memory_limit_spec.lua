@@ -64,6 +64,14 @@ describe("idempotency_bytes_max of a new cluster", function()
 end)
 
 describe("state_bytes_max", function()
+  it("is not lifted by the word default", function()
+    local w <close> = cluster { GIB, GIB, GIB }
+    local before = setting(w.n1).value
+    local code, err = set(w, "default")
+    assert.same({ "bad_request", before }, { code, setting(w.n1).value })
+    assert.matches("has no fixed default", err.message)
+  end)
+
   it("changes while all is running, also to no limit", function()
     local w <close> = cluster { GIB, GIB, GIB }
     for _, value in ipairs { 7 * MIB, 0 } do

@@ -173,6 +173,11 @@ enum error_code settings_set_text(struct settings *settings, const char *name, c
 {
     const struct setting_row *row = settings_find(name);
     if (!row) return unknown(name, error);
+    bool derived = row == &rows[SETTING_INDEX_state_bytes_max] || row == &rows[SETTING_INDEX_idempotency_bytes_max];
+    if (derived && strcmp(text, "default") == 0)
+        return error_set(error, ERROR_USAGE,
+                         "%s has no fixed default, because a new cluster derives it from its memory: give a size",
+                         row->name);
     uint64_t value;
     if (!parse(row, text, &value)) {
         return error_set(error, ERROR_USAGE,

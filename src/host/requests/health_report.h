@@ -8,7 +8,7 @@
 
 #define HEALTH_SERVERS_MAX  128
 #define HEALTH_PROBLEMS_MAX 64
-#define HEALTH_TEXT_MAX     256
+#define HEALTH_TEXT_MAX     320
 
 enum health {
     HEALTH_OK,          /* all voters are good, and at least one may fail */

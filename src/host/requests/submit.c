@@ -329,6 +329,10 @@ void submit_expire(struct host *host)
         } else if (waiter->deadline_us <= host->now_us && waits_for_machine(host, waiter)) {
             answer_error(host, waiter, overdue_rows[waiter->state].code,
                          "this node was busy with a long command or query: try again, or ask another node");
+        } else if (waiter->deadline_us <= host->now_us && waiter->state == WAITER_FORWARDED &&
+                   waiter->kind == REQUEST_QUERY) {
+            answer_error(host, waiter, ERROR_TIMEOUT,
+                         "the leader did not answer in time: if the query is long, give it a longer timeout");
         } else if (waiter->deadline_us <= host->now_us) {
             answer_error(host, waiter, overdue_rows[waiter->state].code, overdue_rows[waiter->state].message);
         } else if (waiter->state == WAITER_FORWARDED) {

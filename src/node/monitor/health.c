@@ -183,14 +183,15 @@ static void add_addresses(struct node *node, struct health_report *report)
     }
 }
 
-/* Reports each limit that is near, with its name as the code. */
+/* Reports each limit that is near, with its name as the code. A node that is not ready may be replaying old
+ * entries, so it says nothing about the limits of the cluster. */
 static void add_limits(const struct node *node, struct health_report *report)
 {
     const struct limits limits = node_limits(node);
     char text[HEALTH_TEXT_MAX];
     for (enum limit limit = 0; limit < LIMITS_COUNT; limit++) {
-        if (!limit_is_near(limits.of[limit])) continue;
         bool replicated = limit_is_replicated(limit);
+        if (!limit_is_near(limits.of[limit]) || (replicated && !host_ready(node->host))) continue;
         limit_write_warning(limit, limits.of[limit], text, sizeof text);
         health_report_add(report, limit_name(limit), replicated ? "" : report->id, false, false, "%s%s",
                           replicated ? "the cluster " : "", text);

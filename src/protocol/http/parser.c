@@ -159,7 +159,7 @@ static int head_too_large(struct http_connection *connection)
     connection->status = 431;
     error_set(&connection->failure, ERROR_TOO_LARGE,
               "the request's head has more than %zu bytes (http_head_bytes_max) or %d headers. "
-              "Send long arguments in the body" OR_RAISE(http_head_bytes_max),
+              "Send long arguments in the body" OR_RAISE_ON_NODE(http_head_bytes_max),
               connection->limits.head_bytes_max, HEADERS_MAX);
     return STOP;
 }
@@ -215,7 +215,7 @@ static int body_too_large(struct http_connection *connection)
 {
     error_set(&connection->failure, ERROR_TOO_LARGE,
               "the request's body has more than %zu bytes (http_body_bytes_max). "
-              "Send the data in several requests" OR_RAISE(http_body_bytes_max),
+              "Send the data in several requests" OR_RAISE_ON_NODE(http_body_bytes_max),
               connection->limits.body_bytes_max);
     return STOP;
 }

@@ -84,7 +84,8 @@ static bool may_queue(struct redis_call *call)
     size_t max = redis_bytes_max(call->client);
     bool has_space = queued->requests.bytes.size + queued->own.bytes.size <= max;
     if (!has_space)
-        resp_error(&call->out, "ERR the transaction has more than %zu bytes. Split it" OR_RAISE(entry_bytes_max), max);
+        resp_error(&call->out,
+                   "ERR the transaction has more than %zu bytes. Split it" OR_RAISE_ON_NODE(entry_bytes_max), max);
     return has_space;
 }
 
