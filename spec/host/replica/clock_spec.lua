@@ -473,6 +473,16 @@ describe("a replicated time that is ahead", function()
     end
   end)
 
+  it("includes the downtime after a restart that replays the entry that set it back", function()
+    for _, away_ms in ipairs { HOUR_MS, 2 * DAY_MS } do
+      local w <close> = ahead()
+      near(DAY_MS, rewind(w.n1))
+      restart(w, away_ms)
+      campaign(w, "n3")
+      near(w:time(), stamped(w.n3))
+    end
+  end)
+
   it("leaves sessions the time that they have left when it is set back", function()
     local w <close> = ahead { settings = { session_timeout_ms = 10000 } }
     local opened = w.n1:submit(sessions.body "open", { kind = "session" })

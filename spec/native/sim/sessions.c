@@ -172,6 +172,7 @@ static bool evict_sessions(struct sim *sim, uint64_t count_max, uint64_t bytes_m
             struct once_session *session = &once->sessions[i];
             if (session->open && (!oldest || session->use < oldest->use)) oldest = session;
         }
+        assert(oldest != NULL);
         if (once->clock_ms - oldest->active_ms < SESSION_IDLE_MS) return false;
         COVER(sim, sessions_evicted);
         close_session(once, oldest);

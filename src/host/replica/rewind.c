@@ -36,6 +36,7 @@ enum error_code apply_rewind(struct host *host, const struct raft_entry *entry)
     if (total_ms <= system->rewind_ms || total_ms > system->clock_ms) return apply_done(host, "back_ms", 0);
     uint64_t back_ms = total_ms - system->rewind_ms;
     system_rewind(system, total_ms);
+    host->clock->asked = false; /* A leader that replays this entry has compared the wrong time with the clocks. */
     if (host->apply->app_loaded && host->machine.rewind != NULL) host->machine.rewind(host->machine.context, back_ms);
     host->apply->epoch++; /* live queries may have read times */
     host_log(host, LOG_LEVEL_WARN, "the replicated time is set back by %.1f s, at index %" PRIu64,
