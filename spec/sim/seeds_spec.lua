@@ -38,6 +38,8 @@ describe("simulated clusters #seeds", function()
         or name:find "^coverage%.copies_" -- copies_spec.lua
       if elsewhere then
         assert.are.equal(0, met, name .. " was met without what it belongs to")
+      elseif name == "coverage.small_disk_refusals" then
+        assert.are.equal(0, met, "a small disk was full: the disk plan must keep space for every write")
       elseif state and not possible[state] then
         assert.are.equal(0, met, state .. " was met: src/sim/checks/coverage.c calls it impossible")
       else
