@@ -108,12 +108,19 @@ static bool may_write(const struct host *host)
     return !host->dead && host->now_us < host->stop.save_until_us && shortens_start(host) && !half_applied(host);
 }
 
+/* Another node is fetching the newest snapshot, and would have to begin again. Like backups and followers, it gives way
+ * when the log has used up its room. */
+static bool serves_repair(const struct host *host)
+{
+    return host->now_us < host->divergence->serving.until_us && host->space.keep != RAFT_KEEP_NOTHING;
+}
+
 static bool is_due(const struct host *host, bool idle)
 {
     const struct snapshots *snapshots = host->snapshots;
     if (host->waiters.lists[WAITER_SNAPSHOT].count > 0) return true;
     if (host->now_us < snapshots->again_us) return false;
-    if (host->now_us < host->divergence->serving.until_us) return false; /* another node is fetching the newest one */
+    if (serves_repair(host)) return false;
     if (host->space.known && !host->space.may_snapshot) return false;
     if (host->space.known && host->space.wants_snapshot) return true;
     if (host->divergence->serving.min_index > snapshots->index &&
