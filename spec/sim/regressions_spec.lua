@@ -52,6 +52,17 @@ describe("found by a seed #extra", function()
     assert.is_true(result.ok and result.coverage.divergences_repaired > 0, sim.report(result))
   end)
 
+  it("a leader took no snapshot while a diverged node fetched one, and its log filled its small disk", function()
+    local result = sim.run { seed = 4694 }
+    assert.is_true(result.ok, sim.report(result))
+    assert.is_true(result.coverage.with_small_disks > 0 and result.coverage.divergences_repaired > 0)
+  end)
+
+  it("a small disk refused a migrate, and the simulator blamed the version", function()
+    local result = sim.run { seed = 2, deploys = true, machine = "lua", app = "spec/sim/app" }
+    assert.is_true(result.ok and result.coverage.with_small_disks > 0, sim.report(result))
+  end)
+
   it("a full disk refused a truncation decided in one term; it was tried again in a later one", function()
     sound_runs(893, 3, function(coverage) return coverage.refusals > 10 and coverage.truncations > 0 end)
   end)
