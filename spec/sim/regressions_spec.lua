@@ -73,7 +73,7 @@ describe("found by a seed #extra", function()
   end)
 
   it("members that had moved were called where they, or others under their ids, had been once", function()
-    for _, seed in ipairs { 203, 889, 4818, 8129 } do
+    for _, seed in ipairs { 5545, 5650, 5726, 5890 } do
       sound_runs(seed, 1, function(coverage) return coverage.moves > 0 and coverage.rejoins > 0 end)
     end
   end)
