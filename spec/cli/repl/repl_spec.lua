@@ -568,7 +568,18 @@ error "not reached"
         { "local t = {} while true do t[#t + 1] = ('x'):rep(100000) end", "not enough memory" },
         { "local function f() return 1 + f() end return f()", "ended: it ran" },
         { "local function f() while true do pcall(f) end end f()", "ended: it ran" },
-        { "table.sort({ 3, 2, 1 }, function() while true do pcall(error) end end)", "where it cannot be interrupted" },
+        { "('a'):gsub('a', function() while true do pcall(error) end end)", "where it cannot be interrupted" },
+        { "('a'):rep(3000):find('.-.-.-b')", "where it cannot be interrupted" },
+        { "('a'):rep(3000):gmatch('.-.-.-b')()", "where it cannot be interrupted" },
+        { "coroutine.wrap(table.move)({}, 1, 1e15, 2)", "where it cannot be interrupted" },
+        { "coroutine.wrap(table.insert)(setmetatable({}, { __len = function() return 1e15 end }), 1, 1)",
+          "where it cannot be interrupted" },
+        { "local function f() while true do end end coroutine.wrap(xpcall)(f, f)", "where it cannot be interrupted" },
+        { "local function f() while true do end end " ..
+          "coroutine.wrap(function() local _ <close> = setmetatable({}, { __close = f }) f() end)()",
+          "where it cannot be interrupted" },
+        { "setmetatable({}, { __gc = function() while true do end end })", "__gc is not available" },
+        { "assert(load(math.random))", "too long" },
         { "coroutine.wrap(function() while true do end end)()", "where it cannot be interrupted" },
         { "coroutine.yield()", "outside a coroutine" },
         { "load(string.dump(function() end))()", "attempt to call a nil value" },
@@ -579,6 +590,21 @@ error "not reached"
       end
       local code, text = run { data, "-e", "status().id" }
       assert.same({ 0, "n2\n" }, { code, text })
+    end)
+
+    it("gives Lua's own results there from the functions that can be interrupted", function()
+      for _, text in ipairs {
+        "return #(''):rep(3e6) .. #('ab'):rep(2500, ',') .. ('ab'):rep(2001, ','):sub(-7)",
+        "local t = {} for i = 1, 3000 do t[i] = i * 7919 % 3001 end table.sort(t) table.insert(t, 2, 'x') " ..
+          "table.insert(t, table.remove(t, 1)) table.move(t, 1, 2500, 3) return table.concat(t, ' ')",
+        "local t = { 'a', 'c', 'b' } table.sort(t, function(a, b) return a > b end) return table.concat(t)",
+        "local s = '' for k in ('a=1 b=2'):gmatch '(%a)=' do s = s .. k end return (s:gsub('.', { a = 1.5 }))",
+        "return select(2, xpcall(error, string.upper, 'x')) .. coroutine.wrap(coroutine.yield)('y')",
+        "return load 'return 1'()",
+      } do
+        assert.equal(load(text)() .. "\n", (expect.exit(0, run { data, "-e", text })))
+      end
+      assert.equal("0\n", (expect.exit(0, run { data, "-e", "#(''):rep(1e15)" })))
     end)
 
     it("runs none that comes over the network", function()

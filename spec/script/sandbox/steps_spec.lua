@@ -61,6 +61,13 @@ describe("counting steps", function()
     end
   end)
 
+  it("charges for each scan of a long set or pattern", function()
+    for _, search in ipairs { "'[a' .. long .. ']c'", "'%f[a' .. long .. ']c'", "long .. '$'" } do
+      local body = "local long = ('b'):rep(20000) local p = %s for _ = 1, 100 do ('aa'):find(p, 2) end"
+      assert.matches("more than 100000 steps", (support.failure(body:format(search), options(100000))))
+    end
+  end)
+
   it("ends a command at the same step after any other", function()
     local app = support.app "for _ = 1, command.rounds do end"
     local function maximum(before)

@@ -5,15 +5,18 @@
 #include "base/msgpack/mp.h"
 #include "script/library.h"
 #include "script/ranges.h"
-#include "script/sandbox/budget.h"
+#include "script/sandbox/sandbox.h"
 #include "script/tree.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
 #include <lualib.h>
 #include <string.h>
+#include <time.h>
 
-#define HOOK_STEPS     1000
+#define HOOK_EVENTS    (LUA_MASKCOUNT | LUA_MASKCALL)
+#define HOOK_STEPS     8               /* The hook runs often, because one instruction can copy or compare megabytes. */
+#define CHECK_NS       UINT64_C(50000) /* The budget is checked at this interval. */
 #define STUCK_NS       UINT64_C(20000000) /* An evaluation may run so long where it cannot yield. */
 #define OUTPUT_MAX     (64 * 1024)
 #define NANOSECONDS_MS UINT64_C(1000000)
@@ -21,6 +24,7 @@
 #define HANDLE         "moonclave.state"
 
 struct console {
+    struct budget budget; /* must be the first field, for budget_of */
     struct console_ports ports;
     lua_State *L;
     lua_State *thread; /* the evaluation; null: none runs */
@@ -28,6 +32,7 @@ struct console {
     bool paused;       /* it yielded because its slice was over */
     bool cancelled, exhausted;
     uint64_t slice_began_ns, slice_ns, spent_ns;
+    uint64_t checked_ns;  /* The monotonic time of the last check. */
     struct heap heap;     /* limited while scripts run */
     struct buffer output; /* printed */
     bool output_cut;
@@ -41,6 +46,37 @@ static struct console *console_of(lua_State *L)
 
 /* ---- budgets ---- */
 
+/* Reading the processor time takes a system call, so the cheaper monotonic clock decides when to do that. */
+static bool is_check_due(struct console *console)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    uint64_t now_ns = (uint64_t)now.tv_sec * 1000000000 + (uint64_t)now.tv_nsec;
+    if (now_ns - console->checked_ns < CHECK_NS) return false;
+    console->checked_ns = now_ns;
+    return true;
+}
+
+static void check_budget(lua_State *L, lua_Debug *where);
+
+static void raise_stuck(lua_State *L)
+{
+    lua_sethook(L, check_budget, HOOK_EVENTS, 1);
+    luaL_error(L, console_of(L)->cancelled ? "cancelled"
+                                           : "it ran for too long where it cannot be interrupted, such as in a pattern "
+                                             "or a coroutine: do the work in smaller pieces");
+}
+
+/* Ends an evaluation that is stuck in a C function. Patterns call it as they work, and the hook for each callback. */
+static void check_stuck(lua_State *L, uint64_t steps)
+{
+    struct console *console = console_of(L);
+    (void)steps;
+    if (!is_check_due(console) || budget_cpu_ns() - console->slice_began_ns <= console->slice_ns + STUCK_NS) return;
+    console->exhausted = true;
+    raise_stuck(L);
+}
+
 /*
  * At the end of a slice the evaluation yields. Only its own thread can yield, and only outside of C functions;
  * elsewhere it continues for up to STUCK_NS. When the budget is spent, the evaluation yields for the last time. Where
@@ -52,8 +88,13 @@ static struct console *console_of(lua_State *L)
 static void check_budget(lua_State *L, lua_Debug *where)
 {
     struct console *console = console_of(L);
-    uint64_t in_slice = budget_cpu_ns() - console->slice_began_ns;
     bool can_yield = L == console->thread && lua_isyieldable(L);
+    if (where->event != LUA_HOOKCOUNT) {
+        if (!can_yield && lua_getstack(L, 1, where)) check_stuck(L, 0); /* The console's own calls have no caller. */
+        return;
+    }
+    if (!console->exhausted && !console->cancelled && !is_check_due(console)) return;
+    uint64_t in_slice = budget_cpu_ns() - console->slice_began_ns;
     if (lua_getstack(L, CALLS_MAX, where)) console->exhausted = true;
     if (console->spent_ns + in_slice > CONSOLE_BUDGET_MS * NANOSECONDS_MS) console->exhausted = true;
     if (!can_yield && in_slice > console->slice_ns + STUCK_NS) console->exhausted = true;
@@ -62,8 +103,7 @@ static void check_budget(lua_State *L, lua_Debug *where)
         console->paused = true;
         lua_yield(L, 0);
     } else {
-        lua_sethook(L, check_budget, LUA_MASKCOUNT, 1);
-        luaL_error(L, console->cancelled ? "cancelled" : "it ran for too long where it cannot be interrupted");
+        raise_stuck(L);
     }
 }
 
@@ -255,6 +295,10 @@ static int open_libraries(lua_State *L)
     library_open_pure(L, true);
     luaL_requiref(L, LUA_COLIBNAME, luaopen_coroutine, 1);
     luaL_requiref(L, LUA_OSLIBNAME, luaopen_os, 1);
+    lua_getglobal(L, LUA_STRLIBNAME);
+    sandbox_pattern_functions(L);
+    library_push(L, "moonclave/interruptible.lua");
+    lua_call(L, 0, 0);
     value_name_null(L);
     library_push(L, "moonclave/console.lua");
     lua_pushcfunction(L, write_output);
@@ -269,20 +313,20 @@ static int open_libraries(lua_State *L)
 struct console *console_new(const struct console_ports *ports)
 {
     struct console *console = memory_zero(1, sizeof *console);
+    console->budget = (struct budget){.steps_left = -1, .block_max = SIZE_MAX, .overdraw = check_stuck};
     console->ports = *ports;
     console->heap.max = CONSOLE_MEMORY_MAX;
     console->L = lua_newstate(heap_allocate, &console->heap);
     *(struct console **)lua_getextraspace(console->L) = console;
     lua_pushcfunction(console->L, open_libraries);
     lua_call(console->L, 0, 0); /* There is no limit yet, so nothing raises. */
-    lua_sethook(console->L, check_budget, LUA_MASKCOUNT, HOOK_STEPS);
+    lua_sethook(console->L, check_budget, HOOK_EVENTS, HOOK_STEPS);
     return console;
 }
 
 void console_free(struct console *console)
 {
     if (console == NULL) return;
-    console->cancelled = console->exhausted = true; /* This ends the __gc functions of scripts. */
     lua_close(console->L);
     buffer_deinit(&console->output);
     buffer_deinit(&console->scratch);
@@ -465,7 +509,7 @@ enum error_code console_begin(struct console *console, struct slice source, stru
         return code;
     }
     console->thread = lua_newthread(L);
-    lua_sethook(console->thread, check_budget, LUA_MASKCOUNT, HOOK_STEPS);
+    lua_sethook(console->thread, check_budget, HOOK_EVENTS, HOOK_STEPS);
     lua_insert(L, -2);
     lua_xmove(L, console->thread, 1);
     console->reference = luaL_ref(L, LUA_REGISTRYINDEX);

@@ -75,6 +75,9 @@ struct budget {
     bool block_refused; /* The allocator has refused a string above block_max. */
     bool exhausted;     /* The system had no memory. This stays true. */
     uint64_t fail_in;   /* For tests: this allocation fails, counted from now; 0: none does. */
+    /* If this is not null, budget_charge calls it with the steps that the budget lacks, and does not end the command.
+     * It may raise. The console has no steps, and reads the clock here. */
+    void (*overdraw)(lua_State *L, uint64_t steps);
 };
 
 /* The VM's extra space has a pointer to its owner, whose first field is the budget. */

@@ -12,6 +12,7 @@
 
 #define DEPTH_MAX     200
 #define STEPS_AT_ONCE 4096
+#define SHORT_SET     64 /* The step of an item pays for finding the end of a set of so many bytes. */
 
 static const uint8_t *match(struct pattern *p, const uint8_t *s, const uint8_t *t);
 
@@ -93,6 +94,7 @@ static bool in_class(int c, int class)
 /* Returns the end of the class that begins at t. A ']' directly after '[' or '[^' is a member of the set. */
 static const uint8_t *class_end(struct pattern *p, const uint8_t *t)
 {
+    const uint8_t *start = t;
     int first = *t++;
     if (first == '%') {
         if (t == p->pattern_end) luaL_error(p->L, "malformed pattern (ends with '%%')");
@@ -101,6 +103,7 @@ static const uint8_t *class_end(struct pattern *p, const uint8_t *t)
     if (first != '[') return t;
     if (t < p->pattern_end && *t == '^') t++;
     for (bool member = true; member || t == p->pattern_end || *t != ']'; member = false) {
+        if (t - start > SHORT_SET) step(p);
         if (t == p->pattern_end) luaL_error(p->L, "malformed pattern (missing ']')");
         if (*t++ == '%') {
             if (t == p->pattern_end) luaL_error(p->L, "malformed pattern (missing ']')");

@@ -53,6 +53,7 @@ bool sandbox_sealed(lua_State *L, int at); /* Is the table such a proxy? */
 /* ---- base.c, strings.c, table.c: the functions named *_functions add a library to the table on top ---- */
 void sandbox_base_functions(lua_State *L);
 void sandbox_string_functions(lua_State *L);
+void sandbox_pattern_functions(lua_State *L); /* Adds only find, match, gmatch and gsub. */
 void sandbox_table_functions(lua_State *L);
 /* Is it table.sort or table.unpack? Is it string.format? The census reads the slots of these functions. */
 bool sandbox_table_gathers(lua_CFunction function);

@@ -34,9 +34,12 @@ static size_t start_offset(lua_State *L, int at, size_t size)
 
 /* ---- find and match ---- */
 
-static bool has_specials(struct slice pattern)
+#define SCAN_BYTES 256 /* has_specials charges each time that it has read so many bytes. */
+
+static bool has_specials(lua_State *L, struct slice pattern)
 {
     for (size_t i = 0; i < pattern.size; i++) {
+        if ((i + 1) % SCAN_BYTES == 0) budget_charge_bytes(L, SCAN_BYTES);
         if (pattern.data[i] && strchr("^$*+?.([%-", pattern.data[i])) return true;
     }
     return false;
@@ -64,7 +67,7 @@ static int find_or_match(lua_State *L, bool find)
     size_t start = start_offset(L, 3, subject.size);
     if (start > subject.size && budget_of(L)->lua51) start = subject.size;
     if (start > subject.size) return push_nil(L);
-    if (find && (lua_toboolean(L, 4) || !has_specials(text))) return find_plain(L, subject, text, start);
+    if (find && (lua_toboolean(L, 4) || !has_specials(L, text))) return find_plain(L, subject, text, start);
     struct pattern pattern;
     pattern_init(&pattern, L, subject, text);
     bool anchored = text.size > 0 && text.data[0] == '^';
@@ -179,7 +182,8 @@ static void add_computed(struct pattern *pattern, luaL_Buffer *out, const uint8_
         return;
     }
     if (!lua_isstring(L, -1))
-        luaL_error(L, "invalid replacement value (a %s)", sandbox_is_handle(L, -1) ? "table" : luaL_typename(L, -1));
+        luaL_error(L, "invalid replacement value (a %s)",
+                   lua_type(L, -1) == LUA_TUSERDATA ? "table" : luaL_typename(L, -1));
     numbers_prepare_text(L, -1);
     budget_charge_text(L, out, lua_rawlen(L, -1));
     luaL_addvalue(out);
@@ -190,7 +194,7 @@ static int string_gsub(lua_State *L)
     struct slice subject = sandbox_check_text(L, 1), text = sandbox_check_text(L, 2);
     int type = lua_type(L, 3);
     bool expanded = type == LUA_TSTRING || type == LUA_TNUMBER;
-    if (!expanded && type != LUA_TFUNCTION && type != LUA_TTABLE && !sandbox_is_handle(L, 3))
+    if (!expanded && type != LUA_TFUNCTION && type != LUA_TTABLE && type != LUA_TUSERDATA)
         return luaL_typeerror(L, 3, "string/function/table");
     lua_Integer count_max = luaL_optinteger(L, 4, LUA_MAXINTEGER), done = 0;
     bool anchored = text.size > 0 && text.data[0] == '^';
@@ -393,18 +397,24 @@ bool sandbox_string_gathers(lua_CFunction function)
     return function == string_format;
 }
 
-void sandbox_string_functions(lua_State *L)
+void sandbox_pattern_functions(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"find", string_find}, {"match", string_match}, {"gmatch", string_gmatch},
-        {"gsub", string_gsub}, {"rep", string_rep},     {NULL, NULL},
+        {"find", string_find}, {"match", string_match}, {"gmatch", string_gmatch}, {"gsub", string_gsub}, {NULL, NULL},
     };
+    luaL_setfuncs(L, functions, 0);
+}
+
+void sandbox_string_functions(lua_State *L)
+{
+    static const luaL_Reg functions[] = {{"rep", string_rep}, {NULL, NULL}};
     static const luaL_Reg wrappers[] = {
         {"format", string_format}, {"pack", string_pack}, {"packsize", string_packed},
         {"unpack", string_unpack}, {NULL, NULL},
     };
     static const char *const stock[] = {"len", "lower", "reverse", "sub", "upper", NULL};
     luaL_setfuncs(L, functions, 0);
+    sandbox_pattern_functions(L);
     sandbox_keep(L, LUA_STRLIBNAME, stock, string_stock);
     for (const luaL_Reg *row = wrappers; row->name; row++)
         sandbox_keep(L, LUA_STRLIBNAME, (const char *const[]){row->name, NULL}, row->func);
