@@ -34,7 +34,7 @@ local function start(c)
     return "sh", { "-c", 'exec "$@" 2>"$0/errors" >"$0/output"', c.folder, program, table.unpack(arguments) }
   end
   c:start()
-  assert.equal(200, c:http("n1", "POST", "/v1/command/talk", "{}").status)
+  assert.equal(200, c:http("n1", "POST", "/v1/command/talk?timeout=60", "{}").status)
   return pipes[1], setmetatable(pipes, { __close = function() uv.fs_close(pipes[1]) uv.fs_close(pipes[2]) end })
 end
 

@@ -236,7 +236,7 @@ end
 
 -- Runs the soak test. Call it within cluster.run.
 -- plan: seconds, accounts, commands_per_s, live_queries, stalled_readers; the periods scan_s, kill_s and sample_s;
--- optionally on_sample(sample, result).
+-- optionally on_sample(sample, result), and one more `flag` for the nodes.
 -- Returns { failures = { text }, commands, scans, live_results, kills = { { time_s, leader } }, samples = { { time_s,
 -- commands_per_s, median_s, longest_s, memory, disk } } }. `memory` and `disk` have the bytes of each node. A command's
 -- delay counts from the time at which it was due. A failure is a refused, lost or repeated write, a wrong scan, a
@@ -245,7 +245,7 @@ return function(plan)
   local c <close> = cluster.new { app = false }
   cluster.write_file(c.folder .. "/secret", select(2, cluster.moonclave "secret"))
   uv.fs_chmod(c.folder .. "/secret", tonumber("600", 8))
-  c.app, c.flags = uv.cwd() .. "/spec/support/ledger", { "--secret-file=" .. c.folder .. "/secret" }
+  c.app, c.flags = uv.cwd() .. "/spec/support/ledger", { "--secret-file=" .. c.folder .. "/secret", plan.flag }
   local _, token = cluster.moonclave("token", "--name=ledger", "--role=write", c.flags[1])
   c.headers = { authorization = "Bearer " .. token:match "%S+" }
   c:start()

@@ -279,7 +279,7 @@ describe("the limit", function()
   local api = [[
     local kept = {}
     return { routes = { ["POST /keep/:count"] = function(request)
-      for i = 1, tonumber(request.params.count) do kept[#kept + 1] = ("v"):rep(100000) .. i end
+      for i = 1, tonumber(request.params.count) do kept[#kept + 1] = ("v"):rep(1000):rep(100) .. i end
       collectgarbage()
       return 200, tostring(#kept)
     end } }

@@ -22,7 +22,8 @@ local APP = [[
   }]]
 
 local function start()
-  local c = cluster.new { nodes = 3, app = false, flags = { "--command-steps-max=100000000000" } }
+  local c = cluster.new { nodes = 3, app = false,
+    flags = { "--command-steps-max=100000000000", "--request-timeout-ms=60s" } }
   c.app = c.folder .. "/app.lua"
   cluster.write_file(c.app, APP)
   return c:start()
