@@ -403,6 +403,25 @@ describe("the Redis port", function()
     assert.matches(" db=1 ", client:call("CLIENT", "INFO"))
   end)
 
+  cluster.it("limits the node's own commands in a transaction, except the cheap ones", function()
+    local c <close> = start(1)
+    local client <close> = connect(c)
+    local function fill()
+      assert.same(OK, client:call "MULTI")
+      for _ = 1, 32 do
+        for _, command in ipairs { { "COMMAND" }, { "PING" }, { "ECHO", "a" }, { "SELECT", 0 } } do
+          assert.same(QUEUED, client:call(table.unpack(command)))
+        end
+      end
+    end
+    fill()
+    refused("at most 32 commands.*Send INFO outside", client:call "INFO")
+    refused("^EXECABORT", client:call "EXEC")
+    fill()
+    for _ = 1, 2 do assert.same(QUEUED, client:call "INCR") end -- The app's EXEC always gives two replies.
+    assert.equal(130, #client:call "EXEC")
+  end)
+
   cluster.it("keeps to a MULTI that comes before the first leader", function()
     local c <close> = new(3, { "--request-timeout-ms=1s" })
     c:launch "n1"

@@ -9,6 +9,8 @@
 
 #include <assert.h>
 
+#define QUEUED_COSTLY_MAX 32 /* of the node's own commands in a transaction, which all run in one turn */
+
 static void ok(struct redis_call *call)
 {
     resp_status(&call->out, "OK");
@@ -168,6 +170,7 @@ static void clear_queue(struct redis_queue *queue)
     clear_list(&queue->requests);
     clear_list(&queue->databases);
     clear_list(&queue->own);
+    queue->costly = 0;
 }
 
 static void end_transaction(struct redis_client *client)
@@ -245,6 +248,13 @@ static void queue_own(struct redis_call *call, const struct redis_command *own)
     struct redis_queue *queued = &call->client->queued;
     int64_t number;
     if (!may_queue(call)) return;
+    if (!(own->flags & REDIS_CHEAP) && ++queued->costly > QUEUED_COSTLY_MAX) {
+        resp_error(&call->out,
+                   "ERR a transaction may have at most %d commands that the node answers itself, besides ECHO, PING "
+                   "and SELECT. Send %s outside of it",
+                   QUEUED_COSTLY_MAX, own->name);
+        return;
+    }
     if (slice_is_word(call->words[0], "SELECT") && slice_integer(call->words[1], &number) && number >= 0 &&
         number < REDIS_DATABASES)
         queued->database = (unsigned)number;
@@ -474,12 +484,12 @@ void redis_set_commands(struct redis *redis)
         {"COMMAND", -1, REDIS_ALONE, info_command},
         {"CONFIG", -2, 0, info_config},
         {"DISCARD", 1, REDIS_ANYBODY | REDIS_IN_MULTI, discard},
-        {"ECHO", 2, 0, echo},
+        {"ECHO", 2, REDIS_CHEAP, echo},
         {"EXEC", -1, REDIS_ANYBODY | REDIS_IN_MULTI, exec},
         {"HELLO", -1, REDIS_ANYBODY | REDIS_ALONE, hello},
         {"INFO", -1, 0, info_server},
         {"MULTI", 1, REDIS_RELIED_ON | REDIS_IN_MULTI, multi},
-        {"PING", -1, REDIS_SUBSCRIBED, ping},
+        {"PING", -1, REDIS_SUBSCRIBED | REDIS_CHEAP, ping},
         {"PSUBSCRIBE", -2, REDIS_CHANNELS | SUBSCRIBES, pubsub_subscribe},
         {"PUBSUB", -2, REDIS_CHANNELS | REDIS_ALONE, pubsub_describe},
         {"PUNSUBSCRIBE", -1, SUBSCRIBES, pubsub_unsubscribe},
@@ -487,7 +497,7 @@ void redis_set_commands(struct redis *redis)
         {"READONLY", 1, REDIS_ALONE, readonly},
         {"READWRITE", 1, REDIS_RELIED_ON | REDIS_ALONE, readonly},
         {"RESET", 1, ALWAYS | REDIS_ALONE, reset},
-        {"SELECT", 2, REDIS_RELIED_ON, select_database},
+        {"SELECT", 2, REDIS_RELIED_ON | REDIS_CHEAP, select_database},
         {"SUBSCRIBE", -2, REDIS_CHANNELS | SUBSCRIBES, pubsub_subscribe},
         {"UNSUBSCRIBE", -1, SUBSCRIBES, pubsub_unsubscribe},
         {"UNWATCH", 1, 0, unwatch},

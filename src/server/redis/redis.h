@@ -65,6 +65,7 @@ struct redis_queue {
     struct redis_list requests, databases; /* the app's commands, and the database of each */
     struct redis_list own; /* the node's commands: for each, the number of requests before it, then its words */
     unsigned database;     /* as the queued SELECT commands leave it */
+    size_t costly;         /* how many of the node's commands were sent, besides those with REDIS_CHEAP */
 };
 
 /* A PUBSUB command that takes more than one turn. */
@@ -163,6 +164,7 @@ struct redis_command {
         REDIS_RELIED_ON = 16, /* later commands of a pipeline rely on it, so no transient problem refuses it */
         REDIS_CHANNELS = 32,  /* needs the role for REDIS_CHANNELS_NAME */
         REDIS_NO_MULTI = 64,  /* is refused in a transaction */
+        REDIS_CHEAP = 128,    /* may be in a transaction any number of times */
     } flags;
     void (*run)(struct redis_call *call);
 };
