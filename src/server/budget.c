@@ -15,6 +15,8 @@
 #define TRIM_MS       1000
 #define MESSAGE_HEAD  4096 /* what a request has besides its command */
 
+#define BYTES_PER_JSON_VALUE 8 /* a body may have one value for so many bytes of entry_bytes_max */
+
 /* The budget in eighths. */
 enum {
     CONNECTION_EIGHTHS = 1, /* for one connection */
@@ -81,9 +83,18 @@ bool budget_drops_subscriber(struct server *server, size_t unsent)
 
 enum error_code budget_check_json(const struct server *server, struct slice json, struct error *error)
 {
-    if (json.size <= SMALL_REQUEST_BYTES || json_decoding_bytes(json) <= eighths(server, JSON_EIGHTHS)) return ERROR_OK;
-    return error_set(error, ERROR_TOO_LARGE, "the body has too many JSON values for this node's memory. %s",
-                     limit_way_out(LIMIT_CLIENT_MEMORY));
+    if (json.size <= SMALL_REQUEST_BYTES) return ERROR_OK;
+    struct json_cost cost = json_decoding_cost(json);
+    if (cost.bytes > eighths(server, JSON_EIGHTHS))
+        return error_set(error, ERROR_TOO_LARGE, "the body has too many JSON values for this node's memory. %s",
+                         limit_way_out(LIMIT_CLIENT_MEMORY));
+    /* A body is decoded in one turn of the event loop, and the time for that grows with its values. */
+    size_t max = server->settings->entry_bytes_max / BYTES_PER_JSON_VALUE;
+    if (max < SMALL_REQUEST_BYTES) max = SMALL_REQUEST_BYTES;
+    if (cost.values <= max) return ERROR_OK;
+    return error_set(error, ERROR_TOO_LARGE,
+                     "the body has more than %zu JSON values and keys. Split it" OR_RAISE_ON_NODE(entry_bytes_max),
+                     max);
 }
 
 size_t budget_for_request(const struct server *server, size_t arrived, size_t bytes_max)

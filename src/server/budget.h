@@ -70,7 +70,7 @@ size_t budget_for_request(const struct server *server, size_t arrived, size_t by
 size_t budget_unsent_max(const struct server *server);
 /* Must the connection wait for answers to its requests before it may send more? */
 bool budget_has_enough_requests(const struct connection *connection);
-/* Checks that a body of JSON can be decoded within the budget. TOO_LARGE. */
+/* Checks that a body of JSON can be decoded within the budget, and in a short turn. TOO_LARGE. */
 enum error_code budget_check_json(const struct server *server, struct slice json, struct error *error);
 /* Must a subscriber with so many unsent bytes be dropped instead of getting another message? */
 bool budget_drops_subscriber(struct server *server, size_t unsent);

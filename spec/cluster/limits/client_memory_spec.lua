@@ -190,6 +190,21 @@ describe("clients that together need more than the budget", function()
   end)
 end)
 
+describe("a body of JSON", function()
+  cluster.it("is refused for its number of values before it is parsed", function()
+    local c <close> = cluster.new { nodes = 1 }
+    c:start()
+    local function post(body) return assert(c:http("n1", "POST", "/v1/query/get", body)) end
+    local unfinished = "[" .. ("0,"):rep(270000) -- The parser refuses this with 400.
+    local answer = post(unfinished)
+    assert.equal(413, answer.status)
+    assert.matches("more than 262144 JSON values.*entry_bytes_max", answer.body)
+    assert.equal(400, post('["' .. unfinished .. '"').status, "commas in a string do not count")
+    assert.equal(200, c:http("n1", "PATCH", "/v1/config", '{"entry_bytes_max":"4194304"}').status)
+    assert.equal(400, post(unfinished).status)
+  end)
+end)
+
 describe("a large answer", function()
   cluster.it("arrives whole over TLS, also as the last one of its connection", function()
     local c <close> = cluster.new { nodes = 1 }

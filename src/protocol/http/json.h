@@ -18,8 +18,13 @@
 enum error_code json_to_value(struct slice json, struct buffer *out, struct error *error);
 /* Like json_to_value, but a null in an object stays, as nil. For apps. */
 enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error);
-/* Returns about how many bytes of memory it takes to decode the text, besides those of its strings. */
-size_t json_decoding_bytes(struct slice json);
+
+struct json_cost {
+    size_t bytes;  /* of memory, besides those of the strings */
+    size_t values; /* including keys; an empty array or object counts twice */
+};
+/* Estimates what it takes to decode the text, in one cheap pass. */
+struct json_cost json_decoding_cost(struct slice json);
 /* Appends compact JSON. Map keys that are integers become strings. BAD_REQUEST: the bytes are not a
  * value; `out` is then as before. */
 enum error_code json_from_value(struct slice value, struct buffer *out, struct error *error);
