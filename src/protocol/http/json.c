@@ -380,11 +380,20 @@ static bool round_to_decimal(double number, struct decimal *out)
     double below = mantissa == 0.5 && binary > DBL_MIN_EXP ? above / 2 : above;
     for (int precision = 15, unit = 100; precision <= 17; precision++, unit /= 10) {
         double rest = (double)(whole % unit) + fraction;
-        bool up = rest > unit / 2.0;
+        int places = precision - 1 - exponent;
+        bool close = fabs(rest - unit / 2.0) < margin;
+        bool tie = close && places >= 0 && fmod(ldexp(number, places + 1), 2) == 1; /* goes to the even digit */
+        bool up = tie ? whole / unit % 2 == 1 : rest > unit / 2.0;
         double distance = up ? unit - rest : rest, allowed = up ? above : below;
         if (distance > above + margin) continue;
-        if (unit / 2.0 - distance < margin || fabs(distance - allowed) < margin) return false;
-        if (distance > allowed) continue;
+        if (close && !tie) return false;
+        if (fabs(distance - allowed) < margin) {
+            /* In this range all distances are integers, so the digits are exactly between two floats. */
+            if (number < 0x1p54 || number > 1e24) return false;
+            if ((int64_t)ldexp(mantissa, DBL_MANT_DIG) % 2 == 1) continue; /* They are read as the even one. */
+        } else if (distance > allowed) {
+            continue;
+        }
         *out = (struct decimal){whole / unit + up, precision, exponent};
         out->exponent += out->digits * unit == end;
         return true;
