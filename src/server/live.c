@@ -119,8 +119,11 @@ static void make_event(struct live_event *event, struct slice reply)
         buffer_append_text(&event->text, ":\n\n");
         return;
     }
-    buffer_append_format(&event->text, "id: %s\n%sdata: ", event->tag, failed ? "event: failed\n" : "");
-    if (value.size >= HOST_LARGE_RESULT_BYTES)
+    bool refused = json_has_too_many_floats(value);
+    buffer_append_format(&event->text, "id: %s\n%sdata: ", event->tag, failed || refused ? "event: failed\n" : "");
+    if (refused)
+        buffer_append_text(&event->text, "{\"code\":\"internal\",\"message\":\"" JSON_FLOATS_TEXT "\"}\n\n");
+    else if (value.size >= HOST_LARGE_RESULT_BYTES)
         event->value = value;
     else
         live_write_json(&event->text, "", value);

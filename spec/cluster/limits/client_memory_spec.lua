@@ -206,6 +206,30 @@ describe("a body of JSON", function()
 end)
 
 describe("a large answer", function()
+  cluster.it("with too many floats for JSON is an error, also in a stream", function()
+    local c <close> = cluster.new { nodes = 1 }
+    c.app = c.folder .. "/app.lua"
+    cluster.write_file(c.app, [[return { commands = {}, queries = { halves = function(_, query)
+      local list = {}
+      for i = 1, tonumber(query.n) do list[i] = 0.5 end
+      return list
+    end } }]])
+    c:start()
+    local path = "/v1/query/halves?timeout=60&n="
+    assert.equal(4 * 262144 + 1, #c:http("n1", "GET", path .. 262144).body)
+    local answer = c:http("n1", "GET", path .. 262145)
+    assert.equal(500, answer.status)
+    assert.matches("more than 262144 floats.*msgpack%-RPC", answer.body)
+    local curl = cluster.process("curl", { "-sN", "--noproxy", "*",
+      "http://127.0.0.1:" .. c.nodes.n1.http_port .. path .. "262145&live" })
+    cluster.eventually("the stream reports it", function()
+      return cluster.read_file(curl.log):find 'event: failed\ndata: {"code":"internal","message":"[^"]* floats'
+    end)
+    c:close()
+    cluster.wait(curl)
+    os.remove(curl.log)
+  end)
+
   cluster.it("arrives whole over TLS, also as the last one of its connection", function()
     local c <close> = cluster.new { nodes = 1 }
     shell.must("cd '%s' && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=node " ..

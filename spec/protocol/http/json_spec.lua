@@ -75,30 +75,6 @@ describe("JSON", function()
     refused "1e400"
   end)
 
-  it("writes a float as the C library does, with the first of 15, 16 and 17 digits that is exact", function()
-    local function check(number)
-      local text
-      for digits = 15, 17 do
-        text = ("%." .. digits .. "g"):format(number)
-        if tonumber(text:find "[.e]" and text or text .. ".0") == number then break end
-      end
-      if not text:find "[.e]" then text = text .. ".0" end
-      if text ~= json_of(number) then assert.equal(text, json_of(number)) end
-    end
-    local function check_around(number)
-      local bits = string.unpack("i8", string.pack("d", number))
-      for step = -1, 1 do check((string.unpack("d", string.pack("i8", bits + step)))) end
-    end
-    for power = -1074, 1023 do check_around(2.0 ^ power) end
-    for power = -323, 308 do check_around(tonumber("-1e" .. power)) end
-    for i = 1, 5000 do
-      check((string.unpack("d", string.pack("i8", i * 0x9e3779b97f4a7c15 % 0x7ff0000000000000))))
-      check(i / 1000)
-      check(1e15 + i / 8)
-      check(2.0 ^ 54 + 4 * i)
-    end
-  end)
-
   it("escapes every control character", function()
     local short = { [8] = "\\b", [9] = "\\t", [10] = "\\n", [12] = "\\f", [13] = "\\r" }
     for byte = 0, 31 do

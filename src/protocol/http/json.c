@@ -9,7 +9,6 @@
 #include "secure/base64.h"
 
 #include <jansson.h>
-#include <float.h>
 #include <inttypes.h>
 #include <math.h>
 #include <stdio.h>
@@ -283,18 +282,12 @@ static void append_bytes(struct buffer *out, const char *before, struct slice by
     buffer_append_text(out, after);
 }
 
-/* Writes the decimal digits so that they end before `end`, and returns where they begin. There are at most 20. */
-static char *write_digits(char *end, uint64_t number)
-{
-    do *--end = (char)('0' + number % 10);
-    while ((number /= 10) > 0);
-    return end;
-}
-
 static void append_integer(struct buffer *out, int64_t number)
 {
-    char text[20], *end = text + sizeof text;
-    const char *digits = write_digits(end, number < 0 ? 0 - (uint64_t)number : (uint64_t)number);
+    char text[20], *end = text + sizeof text, *digits = end;
+    uint64_t rest = number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
+    do *--digits = (char)('0' + rest % 10);
+    while ((rest /= 10) > 0);
     if (number < 0) buffer_append_byte(out, '-');
     buffer_append(out, digits, (size_t)(end - digits));
 }
@@ -327,102 +320,6 @@ static bool print_container(struct mp_reader *reader, const struct mp_item *head
     return true;
 }
 
-/* The sum of two floats, which has about 31 significant digits ("double-double"). */
-struct wide {
-    double high, low;
-};
-
-static struct wide multiply(struct wide a, struct wide b)
-{
-    double product = a.high * b.high;
-    double rest = fma(a.high, b.high, -product) + (a.high * b.low + a.low * b.high);
-    double high = product + rest;
-    return (struct wide){high, rest - (high - product)};
-}
-
-static struct wide times_power_of_five(double number, int power)
-{
-    struct wide result = {number, 0}, base = {5, 0};
-    if (power < 0) base = (struct wide){0.2, fma(-0.2, 5, 1) / 5};
-    for (int left = abs(power); left > 0; left /= 2) {
-        if (left % 2) result = multiply(result, base);
-        if (left > 1) base = multiply(base, base);
-    }
-    return result;
-}
-
-struct decimal {
-    int64_t digits;
-    int precision; /* 15, 16 or 17 */
-    int exponent;  /* of the first digit */
-};
-
-/* Rounds a positive number to the first of 15, 16 and 17 digits that gives the same number when read. Returns false if
- * a decision is too close for this arithmetic, whose error is below 1e-10 of the 17th digit. */
-static bool round_to_decimal(double number, struct decimal *out)
-{
-    const double margin = 1e-9;
-    const int64_t end = 100000000000000000; /* the first number of 18 digits */
-    int binary;
-    double mantissa = frexp(number, &binary);
-    int exponent = (int)floor((binary - 1) * 0.30102999566398120); /* by log10(2): right, or one too small */
-    struct wide scaled = times_power_of_five(mantissa, 16 - exponent);
-    double scale = ldexp(1, binary + 16 - exponent), low = scaled.low * scale, fraction = low - floor(low);
-    int64_t whole = (int64_t)(scaled.high * scale) + (int64_t)floor(low);
-    if (whole >= end) {
-        fraction = ((double)(whole % 10) + fraction) / 10;
-        whole /= 10;
-        exponent++;
-    }
-    /* Half the distance to the next float above and below, in units of the 17th digit. */
-    int subnormal_bits = binary < DBL_MIN_EXP ? DBL_MIN_EXP - binary : 0;
-    double above = ldexp((double)whole / mantissa, subnormal_bits - DBL_MANT_DIG - 1);
-    double below = mantissa == 0.5 && binary > DBL_MIN_EXP ? above / 2 : above;
-    for (int precision = 15, unit = 100; precision <= 17; precision++, unit /= 10) {
-        double rest = (double)(whole % unit) + fraction;
-        int places = precision - 1 - exponent;
-        bool close = fabs(rest - unit / 2.0) < margin;
-        bool tie = close && places >= 0 && fmod(ldexp(number, places + 1), 2) == 1; /* goes to the even digit */
-        bool up = tie ? whole / unit % 2 == 1 : rest > unit / 2.0;
-        double distance = up ? unit - rest : rest, allowed = up ? above : below;
-        if (distance > above + margin) continue;
-        if (close && !tie) return false;
-        if (fabs(distance - allowed) < margin) {
-            /* In this range all distances are integers, so the digits are exactly between two floats. */
-            if (number < 0x1p54 || number > 1e24) return false;
-            if ((int64_t)ldexp(mantissa, DBL_MANT_DIG) % 2 == 1) continue; /* They are read as the even one. */
-        } else if (distance > allowed) {
-            continue;
-        }
-        *out = (struct decimal){whole / unit + up, precision, exponent};
-        out->exponent += out->digits * unit == end;
-        return true;
-    }
-    return false;
-}
-
-/* Appends what printf's %g gives with this precision, and ".0" if that looks like an integer. */
-static void append_decimal(struct buffer *out, struct decimal decimal)
-{
-    char text[20], *end = text + sizeof text;
-    const char *digits = write_digits(end, (uint64_t)decimal.digits);
-    bool scientific = decimal.exponent < -4 || decimal.exponent >= decimal.precision;
-    if (decimal.exponent < 0 && !scientific) {
-        buffer_append(out, "0.000", (size_t)(1 - decimal.exponent));
-    } else {
-        size_t before_point = scientific ? 1 : (size_t)decimal.exponent + 1;
-        buffer_append(out, digits, before_point);
-        digits += before_point;
-    }
-    while (end > digits && end[-1] == '0') end--;
-    if (scientific ? end > digits : decimal.exponent >= 0) buffer_append_text(out, end > digits ? "." : ".0");
-    buffer_append(out, digits, (size_t)(end - digits));
-    if (!scientific) return;
-    buffer_append_text(out, decimal.exponent < 0 ? "e-" : "e+");
-    if (abs(decimal.exponent) < 10) buffer_append_byte(out, '0');
-    append_integer(out, abs(decimal.exponent));
-}
-
 /* Appends the fewest digits that give the same number when read, always recognisable as a float: 1.0, not 1. */
 static void append_number(struct buffer *out, double number)
 {
@@ -431,13 +328,7 @@ static void append_number(struct buffer *out, double number)
         buffer_append_format(out, "{\"%s\":\"%s\"}", float_name, isnan(number) ? "nan" : number > 0 ? "inf" : "-inf");
         return;
     }
-    struct decimal decimal = {.precision = 15};
-    if (number == 0 || round_to_decimal(fabs(number), &decimal)) {
-        if (signbit(number)) buffer_append_byte(out, '-');
-        append_decimal(out, decimal);
-        return;
-    }
-    for (int digits = 15; digits <= 17; digits++) { /* The C library is exact, but many times slower. */
+    for (int digits = 15; digits <= 17; digits++) {
         snprintf(text, sizeof text, "%.*g", digits, number);
         if (digits == 17 || strtod(text, NULL) == number) break;
     }
@@ -465,6 +356,16 @@ static bool print_value(struct mp_reader *reader, struct buffer *out, int depth)
     case MP_MAP: return depth < VALUE_DEPTH_MAX && print_container(reader, &item, out, depth + 1);
     }
     return false;
+}
+
+bool json_has_too_many_floats(struct slice value)
+{
+    struct mp_reader reader = mp_reader_of(value);
+    struct mp_item item;
+    size_t floats = 0;
+    if (value.size <= JSON_FLOATS_MAX) return false;
+    while (floats <= JSON_FLOATS_MAX && mp_read(&reader, &item)) floats += item.type == MP_FLOAT;
+    return floats > JSON_FLOATS_MAX;
 }
 
 enum error_code json_from_value(struct slice value, struct buffer *out, struct error *error)

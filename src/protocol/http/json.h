@@ -25,6 +25,13 @@ struct json_cost {
 };
 /* Estimates what it takes to decode the text, in one cheap pass. */
 struct json_cost json_decoding_cost(struct slice json);
+
+/* Printing a float takes over a microsecond, so an answer with more of them would hold the event loop for too long. */
+#define JSON_FLOATS_MAX 262144
+#define JSON_FLOATS_TEXT \
+    "the request was done, but its result has more than 262144 floats, which is too many for JSON: " \
+    "fetch it in pages, or over msgpack-RPC"
+bool json_has_too_many_floats(struct slice value);
 /* Appends compact JSON. Map keys that are integers become strings. BAD_REQUEST: the bytes are not a
  * value; `out` is then as before. */
 enum error_code json_from_value(struct slice value, struct buffer *out, struct error *error);

@@ -10,6 +10,7 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "protocol/http/json.h"
 #include "protocol/http/http.h"
 #include "server/operations.h"
 
@@ -268,6 +269,13 @@ static void answered(struct web_connection *connection)
 
 void web_send(struct web_connection *connection, const struct http_response *response)
 {
+    if (response->kind == HTTP_BODY_VALUE && json_has_too_many_floats(response->body)) {
+        struct buffer error = {0};
+        reply_write_error(&error, ERROR_INTERNAL, JSON_FLOATS_TEXT);
+        web_reply(connection, &(struct reply){ERROR_INTERNAL, buffer_slice(&error)});
+        buffer_deinit(&error);
+        return;
+    }
     assert(connection->busy && connection->base.stream != NULL);
     bool keep_alive = keeps_alive(connection);
     struct http_response sent = *response;
