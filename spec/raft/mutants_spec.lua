@@ -21,7 +21,7 @@ local once = {
   { "fence_ignored", "host/requests/retry", "is refused after a stale leader" },
   { "fence_any_term", "host/requests/retry", "is refused by a node that leads again" },
   { "settings_not_passed_on", "host/replica/settings", "change by an entry of these bytes" },
-  { "settings_not_kept", "host/replica/settings", "survive a restart" },
+  { "settings_not_kept", "host/replica/settings", "survive a restart, and come with a snapshot" },
   { "settings_checked_once", "host/replica/settings", "that were valid one by one" },
   { "clock_of_leader", "host/replica/clock", "is not what the clock of a new leader shows" },
   { "clock_stands", "host/replica/clock", "moves on at full speed" },
