@@ -7,17 +7,18 @@ local need = require "sim.mutants_need"
 local search = require "sim.search"
 
 local BUDGET = 800
--- Rare ones: Figure 8 takes three leaders, few strangers have a higher term.
-local LONGER = { counted_prior_term = 3000, stranger_heeded = 3000 }
+-- Rare ones: Figure 8 takes three leaders, few servers rejoin at once, few strangers have a higher term.
+local LONGER = { counted_prior_term = 3000, rejoined_trusted = 3000, stranger_heeded = 3000 }
 -- Late seeds that killed these when last looked at. They are tried first, which saves minutes while they still do.
 local LIKELY = {
-  ack_not_durable = 97, clock_of_leader = 54, commit_past_append = 34, counted_prior_term = 740,
+  ack_not_durable = 97, clock_of_leader = 54, commit_past_append = 34, counted_prior_term = 870,
   deploy_not_skipped = 37, failed_write_ignored = 15, full_disk_campaigns = 44, full_disk_leads = 12,
-  keys_by_clock = 138, keys_shared = 27, lease_after_transfer = 726, lease_in_transfer = 106, no_check_quorum = 441,
+  keys_by_clock = 138, keys_shared = 27, lease_after_transfer = 797, lease_in_transfer = 106, no_check_quorum = 258,
   old_term_result = 34, old_timeout_now = 11, old_vote_counted = 34, own_promise_counted = 33, policy_believed = 194,
-  progress_kept = 465, rejoined_trusted = 478, salt_compared = 51, session_outlives = 40, settings_checked_once = 115,
-  stale_read = 56, stranger_heeded = 321, timers_half_seen = 19, transfer_outlives_term = 16,
-  truncate_without_conflict = 53, ungated_vote = 482, ungated_vote_request = 87, word_forgotten = 42,
+  progress_kept = 110, rejoined_trusted = 1554, salt_compared = 51, session_outlives = 40,
+  settings_checked_once = 115, stale_read = 56, stranger_heeded = 918, timers_half_seen = 19,
+  transfer_outlives_term = 16, truncate_without_conflict = 53, ungated_vote = 482, ungated_vote_request = 87,
+  word_forgotten = 42,
 }
 
 -- Those that only break a rule in so many seeds, and why: another check backs them up, or they cost time.
