@@ -6,27 +6,34 @@ local workload = require "moonclave.sim.workload"
 
 local SEEDS = 25
 
+-- Plays one seed, which must break no invariant. `configure` sets the limit in the options. Returns how many operations
+-- were refused because the state was full, and how many commands were done.
+local function play(app, seed, configure)
+  local clients, refused, done = workload.new(app:scenario()), 0, 0
+  local options = { bundle = app.bundle, seed = seed }
+  clients:attach(options)
+  configure(options)
+  local ended = options.ended
+  options.ended = function(operation)
+    if operation.outcome == "ok" and operation.kind == "command" then done = done + 1 end
+    if operation.error and operation.error.code == "state_full" then
+      assert.equal("failed", operation.outcome)
+      refused = refused + 1
+    end
+    return ended(operation)
+  end
+  local violation = core.run(options).violation or clients:judge()
+  assert.is_nil(violation, violation and ("seed %d: %s: %s"):format(seed, violation.invariant, violation.detail))
+  return refused, done
+end
+
 describe("a state that may not grow #extra", function()
   it("stays below its limit, the same everywhere, and what is told is true", function()
     local app = assert(apps.load "examples/kv")
     local refused, done = 0, 0
     for seed = 1, SEEDS do
-      local clients = workload.new(app:scenario())
-      local options = { bundle = app.bundle, seed = seed }
-      clients:attach(options)
-      options.state_bytes_max = 3000 + seed * 100
-      local ended = options.ended
-      options.ended = function(operation)
-        if operation.outcome == "ok" and operation.kind == "command" then done = done + 1 end
-        if operation.error and operation.error.code == "state_full" then
-          assert.equal("failed", operation.outcome)
-          refused = refused + 1
-        end
-        return ended(operation)
-      end
-      local result = core.run(options)
-      local violation = result.violation or clients:judge()
-      assert.is_nil(violation, violation and ("seed %d: %s: %s"):format(seed, violation.invariant, violation.detail))
+      local more_refused, more_done = play(app, seed, function(options) options.state_bytes_max = 3000 + seed * 100 end)
+      refused, done = refused + more_refused, done + more_done
     end
     assert.is_true(refused > 50 and done > 50, ("%d refused, %d done"):format(refused, done))
   end)
@@ -35,18 +42,9 @@ describe("a state that may not grow #extra", function()
     local app = assert(apps.load "examples/kv")
     local refused = 0
     for seed = 1, SEEDS // 3 do
-      local clients = workload.new(app:scenario())
-      local options = { bundle = app.bundle, seed = seed }
-      clients:attach(options)
-      options.small_disks, options.disk_bytes = true, 32768 + (#app.bundle + 1500) * 17 // 8
-      local ended = options.ended
-      options.ended = function(operation)
-        if operation.error and operation.error.code == "state_full" then refused = refused + 1 end
-        return ended(operation)
-      end
-      local result = core.run(options)
-      local violation = result.violation or clients:judge()
-      assert.is_nil(violation, violation and ("seed %d: %s: %s"):format(seed, violation.invariant, violation.detail))
+      refused = refused + play(app, seed, function(options)
+        options.small_disks, options.disk_bytes = true, 32768 + (#app.bundle + 1500) * 17 // 8
+      end)
     end
     assert.is_true(refused > 0)
   end)

@@ -20,6 +20,10 @@ end
 function fsm.commands.churn(state, command)
   for _ = 1, command.count do state.items.x = { {}, {}, {}, {} } state.items.x = nil end
 end
+function fsm.commands.overdraw(state, command, ctx)
+  ctx.overdraw(command.percent)
+  state.items.extra = ("v"):rep(command.size)
+end
 function fsm.commands.double(state) state.twice = state.items end
 function fsm.commands.copy(state, command) state.items[command.to] = state.items[command.from] end
 return fsm]]
@@ -51,6 +55,16 @@ describe("a state that has reached state_bytes_max", function()
     assert.is_true(bytes <= MIB and bytes > MIB - 2000 and at > 800)
     assert.equal("state_full", (machine:apply({ index = 9000 }, "put", { key = "new", value = ("v"):rep(1000) })))
     assert.same({ hash, bytes }, { machine:hash(), machine:bytes() })
+  end)
+
+  it("grows by the share that a command asks for with ctx.overdraw, and only in that command", function()
+    local machine = machine_of { state_bytes_max = MIB }
+    fill(machine, 1000)
+    local function apply(name, arguments) return (machine:apply({ index = 9000 }, name, arguments)) end
+    assert.equal("state_full", apply("overdraw", { percent = 10, size = MIB // 5 }))
+    assert.equal("command_failed", apply("overdraw", { percent = 101, size = 1 }))
+    assert.equal("ok", apply("overdraw", { percent = 10, size = MIB // 20 }))
+    assert.equal("state_full", apply("put", { key = "new", value = "v" }))
   end)
 
   it("goes on with what deletes or does not grow, and can grow again then", function()
