@@ -188,9 +188,9 @@ describe("replay", function()
     end
 
     -- Takes a snapshot after each count. Returns the index at which the price was 0.
-    local function start(counts)
+    local function start(counts, ...)
       node = cluster.started { nodes = 1, app = app(1, 1000), wrap = shim.library() and shim.wrap or nil,
-        flags = { "--trailing-entries=5" } }
+        flags = { "--trailing-entries=5", ... } }
       local sum = 0
       for _, count in ipairs(counts) do
         add(count)
@@ -221,6 +221,16 @@ describe("replay", function()
       has(expect.exit(0, eval(("at(%d).prices[1] == 50"):format(zero + 50))), "true")
       has(expect.exit(1, eval "at(1)"), ("from %d to %d"):format(zero + 50, applied()))
       cluster.eventually("two snapshots are left", function() return files() == 2 end)
+    end)
+
+    cluster.it("begins at the newest snapshot once the log after that is longer than history_bytes", function()
+      -- With this election timeout, the node does not count as idle during the spec.
+      local zero, _ <close> = start({ 10, 10 }, "--history-bytes=400KiB", "--election-timeout-ms=60000"), node
+      add(10)
+      has(expect.exit(1, eval "at(1)"), ("from %d to"):format(zero + 10))
+      add(15)
+      cluster.eventually("one snapshot is left", function() return files() == 1 end)
+      has(expect.exit(1, eval "at(1)"), ("from %d to"):format(zero + 20))
     end)
 
     cluster.it("gives every state to at(), however often snapshots are taken", function()

@@ -55,8 +55,8 @@ describe("state_bytes_max of a new cluster", function()
 end)
 
 describe("idempotency_bytes_max of a new cluster", function()
-  it("is a sixteenth of the smallest node's memory, at most 192 MiB, or what was asked for", function()
-    for _, case in ipairs { { GIB, 64 * MIB }, { 24 * GIB, 192 * MIB }, { GIB, 300 * MIB, 300 * MIB } } do
+  it("is a sixteenth of the smallest node's memory, at most 160 MiB, or what was asked for", function()
+    for _, case in ipairs { { GIB, 64 * MIB }, { 24 * GIB, 160 * MIB }, { GIB, 300 * MIB, 300 * MIB } } do
       local w <close> = cluster({ 64 * GIB, case[1], 64 * GIB }, { idempotency_bytes_max = case[3] })
       assert.equal(case[2], w.n3.host:config().settings.idempotency_bytes_max.value)
     end

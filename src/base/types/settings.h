@@ -34,7 +34,7 @@
     X(snapshot_idle_entries,   10000, 1, 1000000000, "entries", NODE, true, "an idle or stopping node takes a snapshot when a start would replay this many entries, and one per 2 KiB of the last snapshot") \
     X(trailing_entries,        10000, 0, 1000000000, "entries", NODE, true, "log entries kept after a snapshot, so that a slow follower can catch up without the snapshot") \
     X(trailing_bytes,          67108864, 0, 1099511627776, "bytes", NODE, true, "approximate maximum size of the trailing entries") \
-    X(history_bytes,           67108864, 0, 1099511627776, "bytes", NODE, true, "disk space that an idle node may take beyond three times its snapshot; above this it deletes its history and trailing entries") \
+    X(history_bytes,           67108864, 0, 1099511627776, "bytes", NODE, true, "the older snapshot and its log are kept for replays until the log after the newest snapshot is this long; an idle node takes at most this much disk space beyond three times its snapshot") \
     X(snapshot_chunk_bytes,    262144, 1, 8388608, "bytes", NODE, true, "size of the chunks in which a snapshot is sent to a follower") \
     X(snapshot_window,         8, 1, 1024, "messages", NODE, true, "maximum number of snapshot chunks in flight to one follower") \
     X(disk_retry_ms,           500, 1, 60000, "ms", NODE, true, "how often a write is retried while the disk is full") \
@@ -73,7 +73,7 @@
     X(session_bytes_max,       268435456, 1024, 17179869184, "bytes", REPLICATED, true, "maximum size of the replies kept in all sessions; above this, the sessions that have been idle longest are evicted") \
     X(idempotency_min_ms,      300000, 1000, 2592000000, "ms", REPLICATED, true, "every idempotency key is kept for at least this long") \
     X(idempotency_max_ms,      86400000, 1000, 2592000000, "ms", REPLICATED, true, "while there is room, an idempotency key is kept for this long") \
-    X(idempotency_bytes_max,   201326592, 1024, 17179869184, "bytes", REPLICATED, true, "memory for idempotency keys and their replies; the oldest keys make room for new ones. By default a new cluster takes at most a sixteenth of its smallest node's memory") \
+    X(idempotency_bytes_max,   167772160, 1024, 17179869184, "bytes", REPLICATED, true, "memory for idempotency keys and their replies; the oldest keys make room for new ones. By default a new cluster takes at most a sixteenth of its smallest node's memory") \
     X(state_bytes_max,         0, 0, 1099511627776, "bytes", REPLICATED, true, "maximum memory for the app's state; commands that would exceed it are refused. 0: no limit. By default a new cluster chooses a limit that fits its smallest node")
 /* clang-format on */
 

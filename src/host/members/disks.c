@@ -5,7 +5,8 @@
  * the leader knows the largest snapshot that the voters allow. It marks entries that could make the state larger than
  * that (replica/propose.c), so that all nodes refuse the same commands, whatever their own disks are like.
  *
- * An idle node gives back what it takes beyond three snapshots and history_bytes.
+ * An idle node gives back what it takes beyond three snapshots and history_bytes. A busy node deletes its older
+ * snapshot once the log after the newest one is a history of that length.
  */
 #include "host/members/members.h"
 
@@ -144,7 +145,8 @@ static bool snapshot_frees(const struct host *host)
 static bool estimate_is_vague(const struct space *space)
 {
     uint64_t doubt = space->high - space->low;
-    return doubt >= space_log_min(space) && space->high + doubt > space->size_max && space->low < space->size_max;
+    return doubt >= space_log_min(space) && space->high + doubt > space->size_max &&
+           space->low < space_overdraft_max(space);
 }
 
 /* Entries wait only for what ends by itself: a snapshot, the entries that are being applied, or a timeout. */

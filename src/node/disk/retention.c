@@ -13,6 +13,11 @@ void history_check_space(struct history *history, raft_index newest, uint64_t re
     history->has_space = !refused && free_bytes >= FREE_BYTES + 2 * meta->size && meta->size <= SNAPSHOT_BYTES;
 }
 
+void history_shorten(struct history *history)
+{
+    if (history->released > history->cut) history->cut = history->released;
+}
+
 raft_index history_cut(struct history *history, raft_index released)
 {
     if (history->folder == NULL) return released;

@@ -21,6 +21,7 @@ struct history {
 
 /* Updates `has_space`. `refusals` counts all writes that a full disk has refused. */
 void history_check_space(struct history *history, raft_index newest, uint64_t refusals, uint64_t free_bytes);
+void history_shorten(struct history *history); /* Gives up the entries that Raft has released, and their snapshots. */
 raft_index history_cut(struct history *history, raft_index released);    /* returns up to where to delete the log */
 size_t history_kept(const struct history *history, raft_index *indexes); /* the snapshots to keep; returns how many */
 

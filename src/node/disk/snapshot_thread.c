@@ -265,6 +265,7 @@ static enum error_code release_files(struct snapshot_thread *thread, struct work
 {
     uint64_t refusals = thread->refusals + log_thread_counters(thread->log_thread).store.refusals;
     history_check_space(&thread->history, thread->newest, refusals, work->release.spare ? 0 : thread->free_bytes);
+    if (work->release.history) history_shorten(&thread->history);
     thread->hurried = work->release.spare;
     work->job.meta.index = thread->needed;
     choose_cut(thread, work);
