@@ -207,6 +207,9 @@ static int start(lua_State *L)
         if (entry->type == RAFT_SKIP) {
             skips[durable.skip_count++] = *entry;
         }
+        if (entry->type == RAFT_REWIND) {
+            durable.last_rewind = entry->index;
+        }
         durable.last_chain = entry->chain;
         durable.last_time_ms = entry->time_ms;
     }

@@ -192,7 +192,8 @@ struct raft_durable {
     size_t configuration_count;
     const struct raft_entry *skips; /* every SKIP entry in the log, ascending, with payload; the core ignores them */
     size_t skip_count;
-    raft_index committed; /* the log up to here was known to be committed: a lower bound */
+    raft_index last_rewind; /* the last REWIND entry in the log, or 0; the core ignores it */
+    raft_index committed;   /* the log up to here was known to be committed: a lower bound */
     /* The disk has dropped entries that this server may have acknowledged, and the log has not reached this position
      * again: the last of them. Index 0: none. RAFT_INDEX_UNKNOWN: the disk cannot tell whether or how much it has
      * dropped; the term is then the server's term at the time when that was found. */

@@ -63,6 +63,7 @@ static bool load_entry(void *context, raft_index index, const struct raft_entry 
     if (entry->term != before || durable->run_count == 0) note_run(store, entry);
     if (entry->type == RAFT_CONFIGURATION) store_entries_keep(&store->configurations, entry);
     if (entry->type == RAFT_SKIP) store_entries_keep(&store->skips, entry);
+    if (entry->type == RAFT_REWIND) durable->last_rewind = index;
     durable->last_time_ms = entry->time_ms;
     store->tail = (struct store_tail){index, entry->chain};
     return true;

@@ -166,6 +166,7 @@ void core_start(struct host *host, const struct raft_durable *durable)
     event.start.seed = random_next(&host->random);
     event.start.incarnation = host->identity.incarnation;
     host->apply->found = durable->last_index;
+    host->clock->last_rewind = durable->last_rewind;
     members_remember(host, durable);
     skips_remember(host, durable);
     if (durable->snapshot.index > 0) restore_begin(host, &durable->snapshot);

@@ -130,7 +130,7 @@ static void check_clocks(struct host *host)
 void clocks_turn(struct host *host)
 {
     bool due = !host->clock->asked || host->now_us >= host->clock->check_us;
-    if (host_is_leader(host) && due) check_clocks(host);
+    if (host_is_leader(host) && due && !rewind_is_pending(host)) check_clocks(host);
 }
 
 void clocks_on_result(struct host *host, const struct raft_message *message)

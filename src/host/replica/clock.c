@@ -118,7 +118,5 @@ void clock_correct(struct host *host)
     } else if (ahead_us > 0 && ahead_us <= SLOWED_US) {
         clock->correction_us = -ahead_us;
     }
-    /* A time that is ahead may have been set back by an entry that this leader is about to apply. */
-    bool catching_up = host->apply->term != host->term && !host->skips->halted && state_trusted(host);
-    clock->set = clock->asked = clock->asked || ahead_us <= OFF_US || !catching_up;
+    clock->set = clock->asked = true;
 }

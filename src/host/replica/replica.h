@@ -112,7 +112,8 @@ struct clock {
     uint64_t time_ms, part_us, since_us;
     int64_t correction_us; /* to be applied gradually from since_us on; negative: the time is ahead */
     bool wall_known;
-    int64_t wall_us; /* the clock_offset_us of a majority's wall clocks, from the leader */
+    int64_t wall_us;        /* the clock_offset_us of a majority's wall clocks, from the leader */
+    raft_index last_rewind; /* the newest REWIND entry that this node has stored; it may have been truncated since */
 
     /* Only a leader uses these. */
     bool set;   /* commands may be stamped */
@@ -134,6 +135,9 @@ void clock_follow(struct host *host);                  /* Advances the time to t
 void clock_note(struct host *host, uint64_t stamp_ms); /* Advances the time to this stamp, if it is later. */
 
 /* ---- rewind.c ---- */
+/* Returns whether this leader is about to apply an inherited REWIND entry, or to read a snapshot that may cover one.
+ * Until then, it does not know the replicated time, and must neither correct it nor stamp a command. */
+bool rewind_is_pending(const struct host *host);
 void rewind_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 enum error_code apply_rewind(struct host *host, const struct raft_entry *entry);
 

@@ -13,6 +13,12 @@
 
 #include <inttypes.h>
 
+bool rewind_is_pending(const struct host *host)
+{
+    bool catching_up = host->apply->term != host->term && !host->skips->halted && state_trusted(host);
+    return catching_up && (host->restore->stage == RESTORE_SYSTEM || host->apply->applied < host->clock->last_rewind);
+}
+
 void rewind_propose(struct host *host, struct waiter *waiter, struct slice arguments)
 {
     int64_t ahead_ms;
@@ -36,7 +42,7 @@ enum error_code apply_rewind(struct host *host, const struct raft_entry *entry)
     if (total_ms <= system->rewind_ms || total_ms > system->clock_ms) return apply_done(host, "back_ms", 0);
     uint64_t back_ms = total_ms - system->rewind_ms;
     system_rewind(system, total_ms);
-    host->clock->asked = false; /* A leader that replays this entry has compared the wrong time with the clocks. */
+    host->clock->asked = false; /* The leader compares the new time with the clocks at once. */
     if (host->apply->app_loaded && host->machine.rewind != NULL) host->machine.rewind(host->machine.context, back_ms);
     host->apply->epoch++; /* live queries may have read times */
     host_log(host, LOG_LEVEL_WARN, "the replicated time is set back by %.1f s, at index %" PRIu64,

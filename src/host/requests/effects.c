@@ -17,8 +17,11 @@ static void on_persist(struct host *host, const struct raft_effect *effect)
         clock_note(host, effect->persist.entries[effect->persist.entry_count - 1].time_ms);
     host->persist_given = effect->persist.sequence;
     skips_persisted(host, &effect->persist);
-    for (size_t i = 0; i < effect->persist.entry_count; i++)
-        host->space.unmeasured.log += raft_entry_size(&effect->persist.entries[i]);
+    for (size_t i = 0; i < effect->persist.entry_count; i++) {
+        const struct raft_entry *entry = &effect->persist.entries[i];
+        host->space.unmeasured.log += raft_entry_size(entry);
+        if (entry->type == RAFT_REWIND) host->clock->last_rewind = entry->index;
+    }
     monitor_write_started(host);
     host->ports.persist(host->ports.context, &effect->persist);
 }
