@@ -59,6 +59,7 @@ enum raft_entry_type {
 #define RAFT_ENTRY_RECOVERY   4  /* CONFIGURATION: `moonclave repair recover` wrote it; entries may be lost here */
 #define RAFT_ENTRY_NO_GROWTH  8  /* disk space is short: neither this entry nor its timers may make the state larger */
 #define RAFT_ENTRY_FEW_KEYS   16 /* disk space may become short: old idempotency keys are forgotten early */
+#define RAFT_ENTRY_OVERDRAWN  32 /* with NO_GROWTH: there is no space for commands that call ctx.overdraw either */
 
 /* A payload: bytes within a blob that keeps them alive. Copying the struct does not take a reference. */
 struct raft_payload {

@@ -13,8 +13,8 @@ local MOUNT = 'mkdir -p "$0" && mount -t tmpfs -o "size=$1m,mode=700" none "$0" 
 local function number(c, name, key) return tonumber(c:status(name):match('"' .. key .. '":(%d+)')) end
 
 -- Starts one node for each size, which is in MiB.
-local function on_disks(sizes)
-  return cluster.started { nodes = #sizes, flags = FLAGS, wrap = function(c, name, program, arguments)
+local function on_disks(sizes, app)
+  return cluster.started { nodes = #sizes, app = app, flags = FLAGS, wrap = function(c, name, program, arguments)
     local size = tostring(sizes[tonumber(name:sub(2))])
     return "unshare", { "-rm", "sh", "-c", MOUNT, c.nodes[name].data, size, program, table.unpack(arguments) }
   end }
@@ -129,6 +129,27 @@ describe("on small disks", function()
     delete(c, "n1", 2, count)
     assert.equal(200, put(c, "n1", "new").status)
     cluster.eventually("the warning ends", function() return not warns(c, "n3") end)
+    never_full(c)
+  end)
+
+  cluster.it("commands that overdraw are refused later than others, but while a snapshot still fits", function()
+    local app = cluster.folder()
+    finally(function() os.remove(app .. "/fsm.lua") os.remove(app) end)
+    cluster.write_file(app .. "/fsm.lua", [[return { commands = { add = function(state, command, ctx)
+      if command.overdraw then ctx.overdraw(100) end
+      state[#state + 1] = command.value
+    end } }]])
+    local c <close> = on_disks({ 40 }, app)
+    for _, overdraw in ipairs { false, true } do
+      local body, added = ('{"overdraw":%s,"value":"%s"}'):format(overdraw, VALUE), -1
+      local answer
+      repeat
+        added, answer = added + 1, c:http("n1", "POST", "/v1/command/add", body)
+      until answer.status ~= 200
+      assert.matches('"state_full"', answer.body)
+      assert.is_true(added > 0)
+    end
+    backs_up(c, "n1")
     never_full(c)
   end)
 

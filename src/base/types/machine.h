@@ -26,6 +26,7 @@ struct machine_entry {
     uint64_t session;      /* 0: none */
     uint64_t sequence;
     bool no_growth; /* disk space is short: what makes the state larger is refused with STATE_FULL */
+    bool overdrawn; /* that also holds for commands that call ctx.overdraw */
 };
 
 /* The version numbers in the app's code; 0: none. */

@@ -22,6 +22,12 @@ uint64_t space_size_max(const struct space *space, uint64_t total)
     return less(total, 2 * space->disk.overhead_bytes) / 17 * 8;
 }
 
+/* An overdraft may use half of the margin that host_disk_needed has above space_holds. */
+uint64_t space_overdraft_max(const struct space *space)
+{
+    return space->size_max + space->size_max / 32 + space->disk.overhead_bytes / 4;
+}
+
 bool space_holds(const struct space *space, uint64_t total)
 {
     return total >= 2 * space->low + space->disk.overhead_bytes;

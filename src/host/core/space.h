@@ -69,6 +69,8 @@ uint64_t space_older(const struct space *space);   /* Returns the size of all sn
 bool space_fits(const struct space *space, uint64_t size, uint64_t freed); /* Would this snapshot fit, with `freed`? */
 /* Returns the largest snapshot with which a disk of `total` bytes works well. It is the inverse of host_disk_needed. */
 uint64_t space_size_max(const struct space *space, uint64_t total);
+/* Returns the size above size_max up to which commands that call ctx.overdraw may let a snapshot grow. */
+uint64_t space_overdraft_max(const struct space *space);
 /* Returns whether a disk of `total` bytes holds two of the next snapshots at all. */
 bool space_holds(const struct space *space, uint64_t total);
 bool space_holds_log(const struct space *space, uint64_t total, uint64_t log_bytes); /* And this log beside them? */

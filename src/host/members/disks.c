@@ -215,6 +215,7 @@ static void measure(struct host *host)
     if (host->now_us < space->measure_us && !written) return;
     struct host_release release = {
         .spare = space->keep != RAFT_KEEP_TRAILING,
+        .history = host->snapshots->log_bytes > host->settings.history_bytes,
         .incoming = releases_incoming(host),
         .backups_before = space->keep == RAFT_KEEP_NOTHING ? host->snapshots->index : 0,
     };

@@ -171,6 +171,7 @@ struct machine_entry stamps_of(const struct host *host, const struct raft_entry 
         .session = keyed ? 0 : entry->session,
         .sequence = keyed ? 0 : entry->sequence,
         .no_growth = (entry->flags & RAFT_ENTRY_NO_GROWTH) != 0,
+        .overdrawn = (entry->flags & RAFT_ENTRY_OVERDRAWN) != 0,
     };
 }
 

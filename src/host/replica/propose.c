@@ -90,6 +90,7 @@ static void mark_growth(struct host *host, size_t count)
         size += raft_entry_size(entry);
         if (size > space->size_max / 2) entry->flags |= RAFT_ENTRY_FEW_KEYS;
         if (size > space->size_max) entry->flags |= RAFT_ENTRY_NO_GROWTH;
+        if (size > space_overdraft_max(space)) entry->flags |= RAFT_ENTRY_OVERDRAWN;
     }
 }
 

@@ -143,7 +143,7 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
  * It is checked after a command, a migrate or an init, because only then the size is final. If the state is above the
  * limit and larger than before, the transaction is rolled back. So commands that delete, or replace a value by one of
  * the same size, still work, also after the limit was lowered below the size of the state. An entry with no_growth
- * is treated as if the state were above the limit, unless its command overdraws.
+ * is treated as if the state were above the limit, unless its command overdraws and the disks still allow that.
  *
  * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may add at most
  * state_bytes_max, and at most its own memory limit, whatever it deletes. This rule applies only if there is a limit.
@@ -158,7 +158,7 @@ static bool exceeds_limit(const struct fsm *fsm)
 bool fsm_is_full(const struct fsm *fsm, uint64_t before)
 {
     if (state_bytes(fsm->state) <= before) return false;
-    return exceeds_limit(fsm) || (fsm->entry.no_growth && fsm->overdraft_percent == 0);
+    return exceeds_limit(fsm) || (fsm->entry.no_growth && (fsm->overdraft_percent == 0 || fsm->entry.overdrawn));
 }
 
 int fsm_overdraw(lua_State *L)
