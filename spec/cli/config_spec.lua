@@ -178,13 +178,22 @@ describe("moonclave config", function()
 end)
 
 describe("flags and files", function()
+  cluster.it("leave a setting to the node where a flag says default, also if the file sets it", function()
+    local c <close> = cluster.new { nodes = 1 }
+    cluster.write_file(c.folder .. "/node.lua", "return { client_memory_max = '1GiB' }")
+    c.flags = { "--config=" .. c.folder .. "/node.lua", "--client-memory-max=default" }
+    c:start()
+    local setting = json(done(c, "n1", "get", "client_memory_max", "--json"))
+    assert.are.same({ "default", setting.default }, { setting.source, setting.value })
+  end)
+
   cluster.it("take values with a unit, and refuse what could be two things", function()
     local c <close> = cluster.started { nodes = 1, flags = { "--election-timeout-ms=400ms", "--heartbeat-ms=60ms",
       "--http-body-bytes-max=1KiB", "--follower-reads=on", "--snapshot-log-bytes=default" } }
     assert.are.equal(413, assert(c:http("n1", "PUT", "/kv/a", ("x"):rep(1025))).status)
     assert.are.same({ 400, 1024, 1 }, { value(c, "n1", "election_timeout_ms"), value(c, "n1", "http_body_bytes_max"),
       value(c, "n1", "follower_reads") })
-    assert.are.equal("flag", json(done(c, "n1", "get", "snapshot_log_bytes", "--json")).source)
+    assert.are.equal("default", json(done(c, "n1", "get", "snapshot_log_bytes", "--json")).source)
     local text = expect.exit(2, cluster.execute(cluster.program, { "start", "--id=n1", "--client-memory-max=64MB" }))
     assert.is_truthy(text:find("or with a unit: B, KiB, MiB, GiB, TiB", 1, true), text)
   end)

@@ -35,7 +35,7 @@ end
 
 -- Returns the options in the config file.
 local function read_file(command, path)
-  local options = { settings = {} }
+  local options = { settings = {}, defaults = {} }
   for name, value in pairs(config.read(path)) do
     local done, err = pcall(set_from_file, command, options, name, value)
     if not done then
@@ -185,6 +185,7 @@ A config file has the same names, with _ for -. `peers` may be a list, `app` nam
 function start.run(options)
   local file = options.config and read_file(start, options.config) or { settings = {} }
   local given = options.settings
+  for name in pairs(options.defaults) do file.settings[name] = nil end
   for name, value in pairs(file) do
     if options[name] == nil then options[name] = value end
   end

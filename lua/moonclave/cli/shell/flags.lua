@@ -77,6 +77,7 @@ local function value_of(row, text)
 end
 
 -- Sets one flag in the options. `text` is its value, or nil if none was given. Settings go into options.settings.
+-- Those that are set to "default" go into the set options.defaults, because a default may depend on the node's memory.
 function M.set(name, command, options, flag, text)
   local row, setting = find(command, flag), nil
   if not row then setting = is_setting(command, flag) end
@@ -88,7 +89,8 @@ function M.set(name, command, options, flag, text)
   if setting then
     local value, problem = program.setting(flag, text)
     if not value then error(errors.new("usage", problem), 0) end
-    options.settings[flag:gsub("-", "_")] = value
+    local key = flag:gsub("-", "_")
+    options.settings[key], options.defaults[key] = text ~= "default" and value or nil, text == "default" or nil
     return
   end
   local key, value = row[1]:gsub("-", "_"), value_of(row, text)
@@ -128,7 +130,7 @@ end
 -- Parses `words`, which is everything after the command's name. Returns the options: flags by name, with `_` for `-`,
 -- and arguments by number.
 function M.parse(name, command, words)
-  local options, flags_ended = command.settings and { settings = {} } or {}, false
+  local options, flags_ended = command.settings and { settings = {}, defaults = {} } or {}, false
   local at, count, arguments = 1, 0, command.arguments or {}
   local count_max = arguments[#arguments] and arguments[#arguments]:find "%.%.%.$" and math.huge or #arguments
   while at <= #words do

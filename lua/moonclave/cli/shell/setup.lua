@@ -96,6 +96,7 @@ function M.plan_nodes(options, folder, ports, http_ports)
     if options.log_level then words[#words + 1] = "--log-level=" .. options.log_level end
     if options.config then words[#words + 1] = "--config=" .. options.config end
     for name, value in pairs(options.settings) do words[#words + 1] = ("--%s=%d"):format(name, value) end
+    for name in pairs(options.defaults) do words[#words + 1] = ("--%s=default"):format(name) end
     nodes[i] = { id = id, address = address, words = words }
   end
   return nodes
