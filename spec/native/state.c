@@ -167,6 +167,26 @@ static int l_table_permute(lua_State *L)
     return 0;
 }
 
+/* rotate(first, count, by), with `first` from 1. Returns how many elements had to move. */
+static int table_rotate(lua_State *L)
+{
+    const struct state_rotation rotation = {(uint32_t)luaL_checkinteger(L, 2) - 1, (uint32_t)luaL_checkinteger(L, 3),
+                                            (uint32_t)luaL_checkinteger(L, 4)};
+    const uint32_t moves = state_rotation_moves(to_table(L, 1), rotation);
+    state_rotate(tree_of(L, 1), to_table(L, 1), rotation);
+    lua_pushinteger(L, moves);
+    return 1;
+}
+
+/* Returns the key at which the table's parent holds it. */
+static int table_own_key(lua_State *L)
+{
+    struct state_key key;
+    if (!state_parent(to_table(L, 1), &key)) return 0;
+    tree_push_key(L, key);
+    return 1;
+}
+
 static int table_count(lua_State *L)
 {
     lua_pushinteger(L, (lua_Integer)state_count(to_table(L, 1)));
@@ -494,12 +514,26 @@ static int process_us(lua_State *L)
 int luaopen_native_state(lua_State *L)
 {
     static const luaL_Reg table_methods[] = {
-        {"get", table_get},           {"put", l_table_put},     {"make", table_make},
-        {"permute", l_table_permute}, {"count", table_count},   {"length", table_length},
-        {"depth", table_depth},       {"alive", table_alive},   {"is_object", table_is_object},
-        {"encode", table_encode},     {"scan", table_scan},     {"tag", table_tag},
-        {"below", table_below},       {"key_at", table_key_at}, {"put_record", table_put_record},
-        {"release", table_gc},        {"__gc", table_gc},       {NULL, NULL},
+        {"get", table_get},
+        {"put", l_table_put},
+        {"make", table_make},
+        {"permute", l_table_permute},
+        {"count", table_count},
+        {"length", table_length},
+        {"depth", table_depth},
+        {"alive", table_alive},
+        {"is_object", table_is_object},
+        {"encode", table_encode},
+        {"scan", table_scan},
+        {"tag", table_tag},
+        {"below", table_below},
+        {"key_at", table_key_at},
+        {"put_record", table_put_record},
+        {"rotate", table_rotate},
+        {"own_key", table_own_key},
+        {"release", table_gc},
+        {"__gc", table_gc},
+        {NULL, NULL},
     };
     static const luaL_Reg tree_methods[] = {
         {"begin", tree_begin},       {"commit", tree_commit},

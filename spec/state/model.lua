@@ -45,6 +45,12 @@ function model.put(node, key, value)
   node.values[key] = value
 end
 
+-- Of the `count` elements from `first` on, moves the first `by` to the end.
+function model.rotate(node, first, count, by)
+  local old = table.move(node.values, first, first + count - 1, 0, {})
+  for i = 0, count - 1 do node.values[first + i] = old[(i + by) % count] end
+end
+
 function model.copy(value)
   if not is_node(value) then return value end
   local copy = model.node(model.is_object(value))

@@ -70,6 +70,7 @@ local function change(tree, few)
     if chance(50) then table = out else return table:put(random_key(few), out) end
   end
   if table:length() > 1 and chance(15) then return shuffle(table) end
+  if table:length() > 1 and chance(15) then return table:rotate(1, table:length(), math.random(table:length() - 1)) end
   if chance(1) then
     tree:put_root { [random_key(few)] = random_value(few, 2), list = { 1, { 2 }, 3 } }
     return

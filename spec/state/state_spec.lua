@@ -409,6 +409,11 @@ describe("against the model", function()
       table:permute(from)
       return
     end
+    if length > 1 and math.random(8) == 1 then
+      local by = math.random(length - 1)
+      table:rotate(1, length, by)
+      return model.rotate(target.node, 1, length, by)
+    end
     local key = random_key(few)
     if model.is_node(target.node.values[key]) then
       taken[#taken + 1] = { table = table:get(key), node = target.node.values[key] }

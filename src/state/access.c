@@ -48,7 +48,7 @@ bool state_has_json_duplicate(const struct state_table *table, struct state_key 
     char text[24];
     int64_t integer;
     if (key.is_string) {
-        if (table->length == 0 && !table->integers) return false;
+        if (table->count == table->string_keys) return false;
         return slice_integer(key.string, &integer) && state_get(table, state_key_integer(integer)).type != STATE_NIL;
     }
     if (table->string_keys == 0) return false;
@@ -95,12 +95,11 @@ static void visit_copy(struct state_key key, struct state_slot *slot, void *cont
 {
     struct state_table *copy = context;
     struct state_slot value = slot_copy(slot), old;
-    uint64_t moved = 0;
     if (value.type == STATE_TABLE) {
         value.table = state_copy(value.table);
         value.table->status = TABLE_HELD;
     }
-    table_put(copy, key, value, &old, &moved);
+    table_put(copy, key, value, &old);
 }
 
 struct state_table *state_copy(const struct state_table *table)

@@ -230,6 +230,18 @@ struct state_item *btree_select(const struct state_node *root, uint32_t below)
     return btree_select(*child, below);
 }
 
+/* Each key at or below the result so far increases the result by one. */
+int64_t btree_absent(const struct state_node *root, int64_t nth)
+{
+    for (uint32_t i = 0; root && i < root->count && item_key(items_of(root)[i]).integer <= nth; i++) {
+        uint32_t keys = root->height > 0 ? total_of(children_of(root)[i]) : 1;
+        if (root->height > 0 && (i + 1 == root->count || item_key(items_of(root)[i + 1]).integer > nth + keys))
+            return btree_absent(children_of(root)[i], nth);
+        nth += keys;
+    }
+    return nth;
+}
+
 /* ---- inserting ---- */
 
 static uint32_t common_prefix(struct slice a, struct slice b, uint32_t max)

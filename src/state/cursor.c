@@ -1,5 +1,5 @@
 /*
- * Iterating in key order: integers below 1 (tree), the run (array), integers after it (tree), strings (tree).
+ * Iterating in key order: integers below 1 (tree), 1..span (array), integers after it (tree), strings (tree).
  *
  * A step continues where the last one ended. Only if the set of keys has changed since, or between tree and array, it
  * searches for the last key again.
@@ -18,7 +18,7 @@ struct found {
 
 static struct found in_array(const struct state_table *table, int64_t at)
 {
-    return (struct found){.key = state_key_integer(at), .slot = table->array[at - 1]};
+    return (struct found){.key = state_key_integer(at), .slot = *array_slot(table, at)};
 }
 
 static struct found in_tree(struct btree_position position)
@@ -28,15 +28,16 @@ static struct found in_tree(struct btree_position position)
     return (struct found){.key = item_key(item), .slot = item_slot(item), .position = position};
 }
 
-/* Finds the nearer of the next key in the tree and the next in the run. */
+/* Finds the nearer of the next key in the tree and the next in the array. */
 static struct found seek_integer(const struct state_table *table, const struct state_key *key, bool beyond,
                                  bool reverse)
 {
     struct found tree = in_tree(btree_seek(table->integers, key, beyond, reverse));
-    int64_t length = table->length, at = reverse ? length : 1;
-    if (key && !reverse && key->integer >= 1) at = key->integer > length ? length + 1 : key->integer + beyond;
-    if (key && reverse && key->integer <= length) at = key->integer < 1 ? 0 : key->integer - beyond;
-    if (at < 1 || at > length) return tree;
+    int64_t span = table->span, at = reverse ? span : 1;
+    if (key && !reverse && key->integer >= 1) at = key->integer > span ? span + 1 : key->integer + beyond;
+    if (key && reverse && key->integer <= span) at = key->integer < 1 ? 0 : key->integer - beyond;
+    at = array_seek(table, at, reverse);
+    if (at < 1 || at > span) return tree;
     if (tree.slot.type != STATE_NIL && (tree.key.integer < at) != reverse) return tree;
     return in_array(table, at);
 }
@@ -65,9 +66,10 @@ static struct found step(const struct state_cursor *cursor)
     const struct state_table *table = cursor->table;
     bool reverse = cursor->range.reverse;
     struct state_key last = cursor->last;
-    if (!last.is_string && last.integer >= 1 && last.integer <= (int64_t)table->length) {
+    if (array_spans(table, last)) {
         int64_t next = last.integer + (reverse ? -1 : 1);
-        if (next >= 1 && next <= (int64_t)table->length) return in_array(table, next);
+        if (next < 1 || next > table->length) next = array_seek(table, next, reverse);
+        if (next >= 1 && next <= table->span) return in_array(table, next);
     } else if (cursor->leaf && cursor->revision == table->revision) {
         struct found found = in_tree(btree_step((struct btree_position){cursor->leaf, cursor->at}, reverse));
         if (found.slot.type != STATE_NIL && last.is_string) return found;
@@ -183,8 +185,9 @@ uint64_t state_keys_below(const struct state_table *table, struct state_key key,
 {
     if (table->is_view) view_expand((struct state_table *)table);
     if (key.is_string) return table->count - table->string_keys + btree_rank(table->strings, key, including);
-    uint64_t run = key.integer < 1 ? 0 : (uint64_t)key.integer - !including;
-    return (run < table->length ? run : table->length) + btree_rank(table->integers, key, including);
+    uint64_t slots = key.integer < 1 ? 0 : (uint64_t)key.integer - !including;
+    if (slots > table->span) slots = table->span;
+    return slots - btree_rank(table->holes, key, including) + btree_rank(table->integers, key, including);
 }
 
 struct state_key state_key_at(const struct state_table *table, uint64_t below)
@@ -192,7 +195,8 @@ struct state_key state_key_at(const struct state_table *table, uint64_t below)
     if (table->is_view) view_expand((struct state_table *)table);
     uint32_t at = (uint32_t)below, integers = table->count - table->string_keys;
     if (at >= integers) return item_key(btree_select(table->strings, at - integers));
-    uint32_t before_run = btree_rank(table->integers, state_key_integer(1), false);
-    if (at >= before_run && at - before_run < table->length) return state_key_integer(at - before_run + 1);
-    return item_key(btree_select(table->integers, at < before_run ? at : at - table->length));
+    uint32_t before = btree_rank(table->integers, state_key_integer(1), false),
+             values = table->span - table->hole_count;
+    if (at >= before && at - before < values) return state_key_integer(btree_absent(table->holes, at - before + 1));
+    return item_key(btree_select(table->integers, at < before ? at : at - values));
 }

@@ -1,10 +1,9 @@
 /*
  * What the files of this folder share: the structure of a table.
  *
- * A table keeps its run 1..n in an array and every other key as an item, one allocation each, in one of two B+trees:
- * integers and strings (many strings are also found by hash). The array holds exactly the run, so that the length is
- * known and nothing depends on history: when n is put, an existing item n+1 moves into the array; when an element in
- * the middle is deleted, the ones after it move out.
+ * A table keeps the keys 1..span in an array and every other key as an item, one allocation each, in one of two
+ * B+trees: integers and strings (many strings are also found by hash). The array always holds the run 1..n, the keys
+ * before the first gap. It may hold later keys too, so that deleting an element moves no others: see array.c.
  *
  * A small table without tables in it is usually stored as bytes, inside the item of its key: see views.c.
  */
@@ -217,6 +216,8 @@ struct btree_position btree_step(struct btree_position position, bool reverse);
 struct state_item *btree_item(struct btree_position position);                            /* null: past the end */
 uint32_t btree_rank(const struct state_node *root, struct state_key key, bool including); /* as state_keys_below */
 struct state_item *btree_select(const struct state_node *root, uint32_t below);
+/* For a tree of positive integers: returns the nth positive integer that is not in the tree. */
+int64_t btree_absent(const struct state_node *root, int64_t nth);
 
 /* ---- the hash index of string keys (hash_index.c) ---- */
 struct hash_index;
@@ -238,10 +239,14 @@ enum table_status {
 };
 
 struct state_table {
-    uint64_t path; /* hash of the path from the root, which seeds the hashes of its keys. DELETED: see state.c */
-    uint64_t sum;  /* of the hashes of its plain values, while attached */
-    struct state_slot *array; /* 1..length */
-    uint32_t length, capacity;
+    /* The next three fields belong to the hash (hash.c), and are valid while the table is attached and not a view. */
+    uint64_t sums[2];         /* of the terms of its integer keys, and of its string keys */
+    uint64_t digest;          /* as its parent's sum includes it */
+    uint64_t factor;          /* of its key, if that is a string; a view has it too. For a root: its path */
+    struct state_slot *array; /* a ring with the keys 1..span: see array_slot */
+    uint64_t origin;          /* how far array_turn has moved the elements towards the front, modulo 2^64 */
+    struct state_node *holes; /* the keys in 1..span that have no value */
+    uint32_t length, span, capacity, hole_count;
     struct state_node *integers; /* other integers */
     struct state_node *strings;
     struct hash_index *index;         /* the strings by hash; null while one leaf holds them all */
@@ -250,7 +255,7 @@ struct state_table {
     struct pack_queue *pack_queue;    /* of its tree; null while it is being built */
     struct pack_entry *pack_entry;    /* null: none */
     const struct state_table *parent; /* where it was put last, once it has been in the tree */
-    struct state_key key;             /* in the parent; a string is borrowed from the parent's item */
+    struct state_key key;             /* in the parent: see table_key. A string is borrowed from the parent's item */
     uint64_t texts;                   /* the weight of its strings: values and long keys */
     uint32_t count;
     uint32_t string_keys;
@@ -260,11 +265,12 @@ struct state_table {
     uint32_t revision;  /* changes with the set of keys */
     uint32_t passed;    /* the number of the last snapshot that has written it, or began before it joined */
     uint32_t last_undo; /* the number of its last undo record, from 1; 0: none; or UNDO_PINNED */
+    uint32_t owner;     /* DELETED: the number of the undo record that owns it, from 1; 0: it is within another table */
     uint8_t status;     /* enum table_status */
     uint8_t depth;      /* in the tree, or before it was taken out */
     bool object;        /* its kind, whatever keys it has; see state_is_object */
     bool undecided;     /* see state.h; such a table is never packed */
-    bool is_view;       /* it has its counts of keys, but no array, trees, texts or sum */
+    bool is_view;       /* it has its counts of keys, but no array, trees or texts */
 };
 
 enum table_kind { KIND_ARRAY, KIND_OBJECT, KIND_UNDECIDED };
@@ -276,34 +282,62 @@ static inline enum table_kind table_kind(const struct state_table *table)
     return table->undecided ? KIND_UNDECIDED : state_is_object(table) ? KIND_OBJECT : KIND_ARRAY;
 }
 
+/* A table stores an integer key plus its parent's origin, so that array_turn need not visit the tables in a list. */
+static inline void table_set_parent(struct state_table *table, const struct state_table *parent, struct state_key key)
+{
+    table->parent = parent;
+    table->key = key.is_string ? key : state_key_integer((int64_t)((uint64_t)key.integer + parent->origin));
+}
+static inline struct state_key table_key(const struct state_table *table)
+{
+    if (table->key.is_string) return table->key;
+    return state_key_integer((int64_t)((uint64_t)table->key.integer - table->parent->origin));
+}
+
 /* Frees a table with all its content. The struct of a referenced table stays. */
 void table_free(struct state_table *table);
 uint64_t table_bytes(const struct state_table *table); /* what state_written counts for it */
 
-/* The remaining functions are not for views. table_find borrows the value, or returns NIL. *item is null in the run. */
+/* The remaining functions are not for views. table_find borrows the value, or returns NIL. The array has no *item. */
 struct state_slot table_find(const struct state_table *table, struct state_key key, struct state_item **item);
 /* Stores another form of the value that table_find has found. Does not free the old form. */
 void table_set(struct state_table *table, struct state_key key, struct state_item *item, struct state_slot slot);
 /* Moves the value of a string key to a new item that fits it. Returns the old item, for the caller to free. */
 struct state_item *table_refit(struct state_table *table, struct state_item *item);
-/* Puts without undo record or hash. *old gets the previous value (NIL: none), which the caller then owns. *moved grows
- * by the elements moved between tree and array. Returns a string key's item; null for an integer. */
+/* Puts without undo record or hash. *old gets the previous value (NIL: none), which the caller then owns. Returns a
+ * string key's item; null for an integer. */
 struct state_item *table_put(struct state_table *table, struct state_key key, struct state_slot slot,
-                             struct state_slot *old, uint64_t *moved);
+                             struct state_slot *old);
 /* Deletes an existing key. The caller owns *old and the returned item of a string key; null for an integer. */
-struct state_item *table_remove(struct state_table *table, struct state_key key, struct state_slot *old,
-                                uint64_t *moved);
+struct state_item *table_remove(struct state_table *table, struct state_key key, struct state_slot *old);
 /* Undoes the removal of a string key. */
 void table_restore_item(struct state_table *table, struct state_item *item, struct state_slot slot);
 /* Adds a key after all others. `announced`: the expected number of keys. */
 void table_append(struct state_table *table, struct state_key key, struct state_slot slot, uint32_t announced);
-void table_permute(struct state_table *table, const uint32_t *from, uint32_t count);
-void table_rotate(struct state_table *table, struct state_rotation rotation);
-#define ITEM_BYTES  32 /* counted for each item, besides key and value */
-#define MOVED_BYTES 64 /* counted for each element that had to move */
+#define ITEM_BYTES     32 /* counted for each item, besides key and value */
+#define PERMUTED_BYTES 16 /* counted for each element of a permutation */
 /* A visitor may take a table out of a dying one, by setting the slot's type to NIL. */
 typedef void table_visit(struct state_key key, struct state_slot *slot, void *context);
-void table_each(const struct state_table *table, table_visit *visit, void *context); /* the run, then the trees */
+void table_each(const struct state_table *table, table_visit *visit, void *context); /* the array, then the trees */
+
+/* ---- the array of a table (array.c) ---- */
+static inline bool array_spans(const struct state_table *table, struct state_key key)
+{
+    return !key.is_string && key.integer >= 1 && key.integer <= (int64_t)table->span;
+}
+static inline struct state_slot *array_slot(const struct state_table *table, int64_t key) /* NIL in a hole */
+{
+    return &table->array[(table->origin + (uint64_t)key - 1) & (table->capacity - 1)];
+}
+/* Adds a key that is a hole, or span + 1. */
+void array_add(struct state_table *table, int64_t key, struct state_slot slot);
+struct state_slot array_remove(struct state_table *table, int64_t key); /* the caller owns the value */
+/* Returns the nearest key from `key` on that has a value, or a key outside 1..span. */
+int64_t array_seek(const struct state_table *table, int64_t key, bool reverse);
+void array_permute(struct state_table *table, const uint32_t *from, uint32_t count);
+void array_rotate(struct state_table *table, struct state_rotation rotation);
+/* Moves the first element to the end (`by` is 1) or the last to the front (-1). All integer keys must be 1..n. */
+void array_turn(struct state_table *table, int by);
 
 /* ---- records as tables (views.c) ---- */
 /* The tables that state_pack will try to pack. The queue is separate from its state, because a restore moves all
@@ -322,8 +356,8 @@ struct state_slot view_close(struct state_table *view);    /* frees the view, an
 struct packed *view_pack(const struct state_table *table); /* of an ordinary table; null: it is not a record */
 /* Replaces a table of the pack queue by `packed`, and frees it. Returns the item of a string key, or null. */
 struct state_item *view_replace(struct state_table *table, struct packed *packed);
-/* These are called when a table joins or leaves the tree. A string key must be the one in the parent's item. */
-void pack_queue_add(struct state_table *parent, struct state_key key, struct state_table *table);
+/* These are called when a table joins or leaves the tree. */
+void pack_queue_add(struct state_table *parent, struct state_table *table);
 void pack_queue_remove(struct state_table *table);
 
 /* ---- msgpack's elements (encode.c) ---- */
@@ -334,25 +368,31 @@ const char *key_of_item(const struct mp_item *item, struct state_key *key);
 const char *value_of_item(const struct mp_item *item, struct state_value *value);
 
 /* ---- hashes (hash.c) ---- */
-#define ROOT_PATH        0x6d6f6f6e636c6176u
-#define SYSTEM_ROOT_PATH 0x74696d6572733321u
-/* Hashes a key and its plain value, in the table with that path. */
-uint64_t field_hash(uint64_t path, const struct state_field *field);
-/* Hashes the existence and the kind of a table, without its content. */
-uint64_t table_kind_hash(const struct state_table *table);
-uint64_t kind_hash(uint64_t path, enum table_kind kind);
-uint64_t packed_hash(uint64_t path, const struct packed *packed); /* of the whole record with that path */
+#define PATH_BITS        59 /* of a path's hash; the bits above them are its depth */
+#define ROOT_PATH        0x0d6f6f6e636c6177u
+#define SYSTEM_ROOT_PATH 0x0c696d6572733321u
+/* In these two, `depth` is that of the table that holds the key and the value. */
+uint64_t key_factor(struct state_key key, unsigned depth);
+uint64_t slot_digest(const struct state_slot *slot, unsigned depth);
+uint64_t kind_digest(enum table_kind kind);
+uint64_t sum_add(uint64_t sum, uint64_t factor, uint64_t digest); /* returns the sum with one more term */
+/* These two update the sums of a table, when a key gains or loses a value. rehash must follow. */
+void term_add(struct state_table *table, struct state_key key, const struct state_slot *slot);
+void term_subtract(struct state_table *table, struct state_key key, const struct state_slot *slot);
+void terms_turn(struct state_table *table, int by); /* updates the sums after array_turn */
+uint64_t digest_of_sums(const struct state_table *table);
+/* Carries a change of a table's sums or kind up to the state's hash. Does nothing unless the table is attached. */
+void rehash(struct state *state, struct state_table *table);
 uint64_t path_below(uint64_t path, struct state_key key);
-uint64_t path_of(const struct state_table *table, struct state_key key);
-/* Attaching adds a table and its content to the state's hash and bytes. Detaching subtracts them. */
-void subtree_attach(struct state *state, struct state_table *table, uint64_t path, unsigned depth);
-void subtree_detach(struct state *state, struct state_table *table, enum table_status status);
+/* Attaching adds a root and its content to the state's hash and bytes. Detaching subtracts them. */
+void root_attach(struct state *state, struct state_table *root, uint64_t path);
+void root_detach(struct state *state, struct state_table *root);
 /* Marks a table and its nested tables as DELETED, when it is put into a parent that was taken out of the tree. */
 void subtree_mark_deleted(struct state_table *table, const struct state_table *parent, struct state_key key);
-/* These attach and detach any value of a table in the tree. value_attach needs the key as pack_queue_add does. */
+/* These attach and detach any value of a table in the tree; rehash must follow. For value_attach, a string key must be
+ * the one in the table's item. */
 void value_attach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot);
-void value_detach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot,
-                  enum table_status status);
+void value_detach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot);
 
 /* ---- what the tree tells a snapshot (snapshot.c) ---- */
 /* Will the snapshot write the key's current value? */
@@ -361,6 +401,7 @@ bool snapshot_needs(const struct state_snapshot *snapshot, const struct state_ta
 bool snapshot_refers(const struct state_snapshot *snapshot, const struct state_table *table);
 /* Saves a key's value before it is changed, if the snapshot needs it. */
 void snapshot_before(struct state_snapshot *snapshot, struct state_table *table, struct state_key key);
+void snapshot_before_turn(struct state_snapshot *snapshot, struct state_table *table, int by); /* as array_turn */
 void snapshot_joins(struct state_snapshot *snapshot, struct state_table *table); /* marks a new subtree as not needed */
 /* Call this before freeing a value. Returns true if the snapshot takes the value, to free it later. */
 bool snapshot_keeps(struct state_snapshot *snapshot, const struct state_slot *slot);

@@ -110,7 +110,7 @@ static void add_read(const struct state_table *table, uint64_t hash)
     struct state_reader *reader = state_reading;
     if (reader->everything) return;
     const struct state_table *large = largest_around(table);
-    uint64_t coarse_hash = large ? large->path + READ_WITHIN : hash;
+    uint64_t coarse_hash = large ? state_table_path(large) + READ_WITHIN : hash;
     add_dependency(reader, reader->coarse ? coarse_hash : hash, coarse_hash);
     if (reader->count > READS_MAX) make_coarse(reader);
     if (reader->coarse && reader->count > COARSE_MAX) state_read_anything();
@@ -118,8 +118,9 @@ static void add_read(const struct state_table *table, uint64_t hash)
 
 void state_read_key(const struct state_table *table, struct state_key key)
 {
-    add_read(table, path_of(table, key) + READ_KEY);
-    if (!key.is_string) add_read(table, table->path + READ_ORDER);
+    const uint64_t path = state_table_path(table);
+    add_read(table, path_below(path, key) + READ_KEY);
+    if (!key.is_string) add_read(table, path + READ_ORDER);
 }
 
 /* Returns the bytes that all keys of the range begin with. */
@@ -138,18 +139,19 @@ void state_read_range(const struct state_table *table, const struct state_range 
     struct slice prefix = range ? prefix_of(range) : (struct slice){0};
     size_t size = prefix.size < PREFIX_MAX ? prefix.size : PREFIX_MAX;
     if (size > 0) state_reading->readers->prefix_sizes |= UINT64_C(1) << size;
-    add_read(table, size > 0 ? prefix_hash(table->path, prefix, size) : table->path + READ_TABLE);
+    const uint64_t path = state_table_path(table);
+    add_read(table, size > 0 ? prefix_hash(path, prefix, size) : path + READ_TABLE);
 }
 
 static void visit_read(struct state_key key, struct state_slot *slot, void *parent)
 {
     if (slot->type == STATE_TABLE) state_read_deep(slot->table);
-    if (slot->type == SLOT_PACKED) add_read(parent, path_of(parent, key) + READ_TABLE);
+    if (slot->type == SLOT_PACKED) add_read(parent, path_below(state_table_path(parent), key) + READ_TABLE);
 }
 
 void state_read_deep(const struct state_table *table)
 {
-    add_read(table, table->path + READ_TABLE);
+    add_read(table, state_table_path(table) + READ_TABLE);
     if (table->nested > 0) table_each(table, visit_read, (void *)table);
 }
 
@@ -193,9 +195,9 @@ static void touch(struct state_readers *readers, uint64_t hash)
 static void wrote(void *context, const struct state_table *table, const struct state_key *key)
 {
     struct state_readers *readers = context;
-    const uint64_t path = table->path;
+    const uint64_t path = state_table_path(table);
     for (; readers->coarse_count > 0; table = table->parent) {
-        touch(readers, table->path + READ_WITHIN);
+        touch(readers, state_table_path(table) + READ_WITHIN);
         if (table->depth == 1) break;
     }
     touch(readers, path + READ_TABLE);

@@ -42,8 +42,10 @@ static void release_changed(struct state *state, struct state_table *table)
     drop_history(state, table);
     struct undo_record *record = table->last_undo > state->reordered ? &state->undo_log[table->last_undo - 1]
                                                                      : undo_add(state, RECORD_NONE, NULL);
-    *record = (struct undo_record){
-        .kind = RECORD_PUT, .table = parent, .key = table->key, .old = {.type = SLOT_PACKED, .packed = table->packed}};
+    *record = (struct undo_record){.kind = RECORD_PUT,
+                                   .table = parent,
+                                   .key = table_key(table),
+                                   .old = {.type = SLOT_PACKED, .packed = table->packed}};
     parent->last_undo = UNDO_PINNED;
     table->packed = NULL;
     struct state_item *item = view_replace(table, packed);

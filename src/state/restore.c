@@ -68,7 +68,7 @@ static void close_tables(struct state_restore *restore)
 {
     while (restore->depth > 0 && restore->stack[restore->depth - 1].left == 0) {
         struct state_table *table = restore->stack[--restore->depth].table;
-        restore->state->hash += table->sum + table_kind_hash(table);
+        rehash(restore->state, table);
         restore->state->bytes += state_weight(table);
         restore->whole = restore->depth == 0 && (!restore->announces_system_root || restore->state->system_root);
     }
@@ -82,7 +82,7 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
         table = restore->state->system_root = state_build(item->type == MP_MAP);
         table->status = TABLE_ATTACHED;
         table->pack_queue = restore->state->pack_queue;
-        table->path = SYSTEM_ROOT_PATH;
+        table->factor = SYSTEM_ROOT_PATH;
         table->depth = 1;
     } else if (restore->depth == 0) {
         restore->has_root = true;
@@ -94,11 +94,11 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
         table = state_build(item->type == MP_MAP);
         table->status = TABLE_ATTACHED;
         table->pack_queue = outer->table->pack_queue;
-        table->path = path_of(outer->table, key);
+        table->factor = key_factor(key, outer->table->depth);
         table->depth = (uint8_t)(outer->table->depth + 1u);
         table_append(outer->table, key, slot_of(state_of_table(table)), outer->count);
-        table->parent = outer->table;
-        table->key = key.is_string ? item_key(btree_item(btree_seek(outer->table->strings, NULL, false, true))) : key;
+        if (key.is_string) key = item_key(btree_item(btree_seek(outer->table->strings, NULL, false, true)));
+        table_set_parent(table, outer->table, key);
     }
     table->undecided = slice_equal(head, slice_of(UNDECIDED_HEAD, UNDECIDED_HEAD_SIZE));
     struct reading *reading = &restore->stack[restore->depth++];
@@ -115,7 +115,7 @@ static enum error_code take_scalar(struct state_restore *restore, struct state_v
     struct state_key key = key_of(reading);
     struct state_slot slot = slot_of(value);
     struct state_table *table = reading->table;
-    table->sum += field_hash(table->path, &(struct state_field){key, value});
+    term_add(table, key, &slot);
     table_append(table, key, slot, reading->count);
     close_tables(restore);
     return ERROR_OK;
@@ -140,9 +140,10 @@ static bool take_record(struct state_restore *restore, struct mp_reader *bytes)
     if (!packed) return false;
     *bytes = reader.bytes;
     struct state_key key = key_of(outer);
-    restore->state->hash += packed_hash(path_of(outer->table, key), packed);
+    const struct state_slot slot = {.type = SLOT_PACKED, .packed = packed};
+    term_add(outer->table, key, &slot);
     restore->state->bytes += packed->weight;
-    table_append(outer->table, key, (struct state_slot){.type = SLOT_PACKED, .packed = packed}, outer->count);
+    table_append(outer->table, key, slot, outer->count);
     close_tables(restore);
     return true;
 }
@@ -171,7 +172,7 @@ struct state_restore *state_restore_begin(void)
 {
     struct state_restore *restore = memory_zero(1, sizeof *restore);
     restore->state = state_new();
-    restore->state->hash = restore->state->bytes = 0; /* only of complete tables */
+    restore->state->bytes = 0; /* only of complete tables */
     return restore;
 }
 
@@ -251,6 +252,6 @@ enum error_code state_restore_finish(struct state_restore *restore, uint64_t has
     old->system_root = before.system_root;
     old->hash = before.hash;
     old->bytes = before.bytes;
-    subtree_detach(old, old->root, TABLE_DELETED); /* pointers into it become invalid */
+    root_detach(old, old->root); /* pointers into it become invalid */
     return ERROR_OK;
 }

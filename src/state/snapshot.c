@@ -10,6 +10,9 @@
  * overlay refers to it. `passed` marks tables that it does not need: they joined the tree later, or are written.
  * A packed record is a value like a string. So is a view, which has not changed since it was packed.
  *
+ * When a list turns (array_turn), only the element that goes to the other end is saved. The other elements keep their
+ * original keys for the snapshot: the overlay and `last` have original keys, and the table and its cursor current ones.
+ *
  * A long string is checked and copied in pieces, because it may be longer than a step.
  */
 #include "state/internal.h"
@@ -24,6 +27,7 @@ struct overlay {
     struct state_table *table;
     uint64_t count; /* the table's at the beginning */
     enum table_kind kind;
+    int64_t turned;                        /* an integer key's original number minus its current one */
     struct state_node *integers, *strings; /* old values; NIL: the key did not exist. Tables are not owned */
     struct overlay *next, **link;          /* in the list of all */
 };
@@ -32,9 +36,9 @@ struct overlay {
 struct open_table {
     struct state_table *table;
     struct state_cursor cursor; /* over the current keys */
-    uint64_t path;              /* at the beginning: the table may have moved since */
+    uint64_t factor, sum;       /* for its digest: the factor of its key at the beginning, and the terms written */
     uint64_t left;              /* keys still to be written */
-    bool object;
+    enum table_kind kind;
     bool begun;
     struct state_key last;
     struct buffer last_bytes; /* a copy of a string key */
@@ -52,7 +56,7 @@ struct state_snapshot {
     struct state *state;
     uint32_t number;
     uint64_t hash;
-    uint64_t sum; /* of the hashes of what is written */
+    uint64_t sum; /* the hash of the roots that are written */
     struct open_table stack[VALUE_DEPTH_MAX];
     unsigned depth;
     struct state_table *system_root; /* to be written after the root; null: none */
@@ -109,6 +113,20 @@ static struct state_node **tree_of(struct overlay *overlay, struct state_key key
     return key.is_string ? &overlay->strings : &overlay->integers;
 }
 
+/* Makes a current key the original one. false: that would overflow, so the key is newer than the snapshot. */
+static bool to_original(const struct overlay *overlay, struct state_key *key)
+{
+    return !overlay || key->is_string || !__builtin_add_overflow(key->integer, overlay->turned, &key->integer);
+}
+
+/* The opposite of to_original. A key that would overflow becomes the first or the last integer. */
+static struct state_key current_key(const struct overlay *overlay, struct state_key key)
+{
+    if (!key.is_string && __builtin_sub_overflow(key.integer, overlay->turned, &key.integer))
+        key.integer = overlay->turned > 0 ? INT64_MIN : INT64_MAX;
+    return key;
+}
+
 static struct state_item *first_saved(const struct overlay *overlay)
 {
     const struct state_node *tree = overlay->integers ? overlay->integers : overlay->strings;
@@ -147,26 +165,29 @@ static void settle(struct open_table *open, struct state_key key)
 
 /* ---- writing ---- */
 
-static void open_table(struct state_snapshot *snapshot, struct state_table *table, uint64_t path, struct buffer *out)
+static void open_table(struct state_snapshot *snapshot, struct state_table *table, uint64_t factor, struct buffer *out)
 {
     assert(snapshot->depth < VALUE_DEPTH_MAX && table->passed != snapshot->number);
     struct open_table *open = &snapshot->stack[snapshot->depth++];
     const struct overlay *overlay = table->overlay;
-    *open = (struct open_table){.table = table, .path = path};
+    *open = (struct open_table){.table = table, .factor = factor};
     open->left = overlay ? overlay->count : table->count;
-    enum table_kind kind = overlay ? overlay->kind : table_kind(table);
-    open->object = kind != KIND_ARRAY;
+    open->kind = overlay ? overlay->kind : table_kind(table);
+    open->sum = kind_digest(open->kind);
     state_scan(&open->cursor, table, NULL);
-    snapshot->sum += kind_hash(path, kind);
-    if (kind == KIND_UNDECIDED)
+    if (open->kind == KIND_UNDECIDED)
         buffer_append(out, UNDECIDED_HEAD, UNDECIDED_HEAD_SIZE);
     else
-        encode_head(open->object, open->left, out);
+        encode_head(open->kind == KIND_OBJECT, open->left, out);
 }
 
 static void close_table(struct state_snapshot *snapshot)
 {
     struct open_table *open = &snapshot->stack[--snapshot->depth];
+    if (snapshot->depth > 0)
+        open[-1].sum = sum_add(open[-1].sum, open->factor, open->sum);
+    else
+        snapshot->sum += open->factor * open->sum;
     open->table->passed = snapshot->number;
     if (open->table->overlay) drop_overlay(open->table->overlay);
     buffer_deinit(&open->last_bytes);
@@ -181,12 +202,14 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open, s
     struct overlay *overlay = open->table->overlay;
     struct state_item *saved = overlay ? first_saved(overlay) : NULL;
     if (!saved && open->left == 0) return false;
+    if (overlay && open->begun) open->cursor.last = current_key(overlay, open->last);
     struct state_cursor ahead, *cursor = &open->cursor;
     if (saved) {
         ahead = open->cursor;
         cursor = &ahead;
     }
-    *slot = scan_next(cursor, key);
+    do *slot = scan_next(cursor, key);
+    while (slot->type != STATE_NIL && !to_original(overlay, key));
     bool there = slot->type != STATE_NIL;
     if (!saved && !there) return false;
     int order = !saved ? 1 : there ? state_key_compare(item_key(saved), *key) : -1;
@@ -217,17 +240,16 @@ static void pass_view(const struct state_snapshot *snapshot, struct state_slot *
     *slot = (struct state_slot){.type = SLOT_PACKED, .packed = slot->table->packed};
 }
 
-static void write_value(struct state_snapshot *snapshot, uint64_t path, struct state_key key, struct state_slot *slot,
+static void write_value(struct state_snapshot *snapshot, uint64_t *sum, struct state_key key, struct state_slot *slot,
                         struct state_item *item, struct buffer *out)
 {
     pass_view(snapshot, slot);
-    if (slot->type != SLOT_PACKED && slot->type != STATE_TABLE)
-        snapshot->sum += field_hash(path, &(struct state_field){key, slot_value(slot)});
+    const uint64_t factor = key_factor(key, snapshot->depth);
+    if (slot->type != STATE_TABLE) *sum = sum_add(*sum, factor, slot_digest(slot, snapshot->depth));
     if (slot->type == SLOT_PACKED) {
-        snapshot->sum += packed_hash(path_below(path, key), slot->packed);
         buffer_append(out, slot->packed->bytes, slot->packed->size);
     } else if (slot->type == STATE_TABLE) {
-        open_table(snapshot, slot->table, path_below(path, key), out);
+        open_table(snapshot, slot->table, factor, out);
     } else if (slot->type == STATE_STRING && slot->text->size > LONG_STRING) {
         snapshot->string = (struct long_string){.text = slot->text, .valid = true};
         if (item) { /* takes the overlay's copy */
@@ -259,8 +281,8 @@ static size_t write_next(struct state_snapshot *snapshot, struct buffer *out)
     if (slot.type != STATE_NIL) {
         assert(open->left > 0);
         open->left--;
-        if (open->object) encode_key(key, out);
-        write_value(snapshot, open->path, key, &slot, item, out);
+        if (open->kind == KIND_OBJECT) encode_key(key, out);
+        write_value(snapshot, &open->sum, key, &slot, item, out);
     }
     if (item) free_saved(item);
     return out->size - before + ITEM_WORK;
@@ -357,7 +379,7 @@ void state_snapshot_end(struct state_snapshot *snapshot)
 
 bool snapshot_needs(const struct state_snapshot *snapshot, const struct state_table *table, struct state_key key)
 {
-    if (table->passed == snapshot->number) return false;
+    if (table->passed == snapshot->number || !to_original(table->overlay, &key)) return false;
     for (unsigned i = 0; i < snapshot->depth; i++) {
         const struct open_table *open = &snapshot->stack[i];
         if (open->table != table) continue;
@@ -378,8 +400,17 @@ void snapshot_before(struct state_snapshot *snapshot, struct state_table *table,
     struct state_item *item;
     struct state_slot there = table_find(table, key, &item);
     pass_view(snapshot, &there);
+    to_original(overlay, &key);
     btree_insert(tree_of(overlay, key), item_new(key, slot_copy(&there)));
     snapshot->saved++;
+}
+
+/* The element that goes round gets the original key beyond the other end, which has no value now. */
+void snapshot_before_turn(struct state_snapshot *snapshot, struct state_table *table, int by)
+{
+    if (table->passed == snapshot->number) return;
+    snapshot_before(snapshot, table, state_key_integer(by > 0 ? (int64_t)table->length + 1 : 0));
+    (table->overlay ? table->overlay : make_overlay(snapshot, table))->turned += by;
 }
 
 static void visit_joins(struct state_key key, struct state_slot *slot, void *context)

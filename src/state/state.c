@@ -4,7 +4,7 @@
  * reverse order by the same steps. A record owns the value that its change replaced until the transaction ends.
  *
  * A record refers to a string key by the bytes in its item, which lives until the key is deleted, and then in the
- * undo log. It refers to an integer key by its number, because integer items come and go with the run.
+ * undo log. It refers to an integer key by its number, because integer items move between tree and array.
  *
  * The record of a change that removes a table from the tree owns that table. Until the transaction ends the table can
  * be read and written as before, through the undo log but without affecting the hash. state_put may put it back
@@ -22,7 +22,7 @@ struct state *state_new(void)
     state->pack_queue = memory_zero(1, sizeof *state->pack_queue);
     state->pack_queue->state = state;
     state->root = state_build(true);
-    subtree_attach(state, state->root, ROOT_PATH, 1);
+    root_attach(state, state->root, ROOT_PATH);
     return state;
 }
 
@@ -79,22 +79,14 @@ static void change_loose(struct state_table *table, struct state_key key, struct
 {
     struct state_slot old = {.type = STATE_NIL};
     struct state_item *item;
-    uint64_t moved = 0;
     if (value.type == STATE_NIL) {
         if (table_find(table, key, &item).type == STATE_NIL) return;
-        item_free(table_remove(table, key, &old, &moved));
+        item_free(table_remove(table, key, &old));
     } else {
         if (value.type == STATE_TABLE) value.table->status = TABLE_HELD;
-        table_put(table, key, slot_of(value), &old, &moved);
+        table_put(table, key, slot_of(value), &old);
     }
     slot_deinit(&old);
-}
-
-/* Updates the hash after a change that may have altered the table's kind. */
-static void rehash_kind(struct state *state, const struct state_table *table, enum table_kind before)
-{
-    if (table->status == TABLE_ATTACHED && table_kind(table) != before)
-        state->hash += table_kind_hash(table) - kind_hash(table->path, before);
 }
 
 /* An array that has other keys than 1..n stays an object from now on, as it would after encoding and decoding. */
@@ -112,21 +104,21 @@ static void weigh(struct state *state, const struct state_table *table, uint64_t
 }
 
 static void value_out(struct state *state, struct state_table *table, struct state_key key,
-                      const struct state_slot *slot, enum table_status status)
+                      const struct state_slot *slot)
 {
-    if (slot->type != STATE_NIL && table->status == TABLE_ATTACHED) value_detach(state, table, key, slot, status);
+    if (slot->type != STATE_NIL && table->status == TABLE_ATTACHED) value_detach(state, table, key, slot);
 }
 
+/* The keys after a new gap in the run weigh more than before. They stay where they are, so they do not count as grown.
+ */
 static struct state_item *remove_attached(struct state *state, struct state_table *table, struct state_key key,
                                           struct state_slot *gone)
 {
-    uint64_t moved = 0, weight = state_weight(table);
-    enum table_kind kind = table_kind(table);
-    struct state_item *item = table_remove(table, key, gone, &moved);
-    weigh(state, table, weight);
-    rehash_kind(state, table, kind);
-    value_out(state, table, item ? item_key(item) : key, gone, TABLE_DELETED);
-    state->written += moved * MOVED_BYTES;
+    uint64_t weight = state_weight(table);
+    struct state_item *item = table_remove(table, key, gone);
+    if (table->status == TABLE_ATTACHED) state->bytes += state_weight(table) - weight;
+    value_out(state, table, item ? item_key(item) : key, gone);
+    rehash(state, table);
     return item;
 }
 
@@ -140,11 +132,10 @@ struct undo_record *undo_add(struct state *state, enum record_kind kind, struct 
     return record;
 }
 
-/* Makes the last record the owner of the table in `slot`. The table stores the record's number, from 1, in `path`,
- * which is not needed while it is out of the tree. */
+/* Makes the last record the owner of the table in `slot`. */
 static void own(struct state *state, const struct state_slot *slot)
 {
-    if (slot->type == STATE_TABLE) slot->table->path = state->undo_count;
+    if (slot->type == STATE_TABLE) slot->table->owner = (uint32_t)state->undo_count;
 }
 
 static void value_in(struct state *state, struct state_table *table, struct state_key key,
@@ -164,15 +155,13 @@ static void value_in(struct state *state, struct state_table *table, struct stat
 static void put_attached(struct state *state, struct state_table *table, struct state_key key, struct state_slot slot,
                          struct state_slot *gone, struct state_item **item)
 {
-    uint64_t moved = 0, weight = state_weight(table);
-    enum table_kind kind = table_kind(table);
-    *item = table_put(table, key, slot, gone, &moved);
+    uint64_t weight = state_weight(table);
+    *item = table_put(table, key, slot, gone);
     weigh(state, table, weight);
-    rehash_kind(state, table, kind);
-    value_out(state, table, key, gone, TABLE_DELETED);
+    value_out(state, table, key, gone);
     if (*item) slot = item_slot(*item); /* a record may have moved into the item */
     value_in(state, table, *item ? item_key(*item) : key, &slot);
-    state->written += moved * MOVED_BYTES;
+    rehash(state, table);
 }
 
 /* Gives an undecided table its kind. A snapshot saves the old kind along with any key. */
@@ -182,13 +171,13 @@ static void decide(struct state *state, struct state_table *table, bool object)
     if (state->snapshot) snapshot_before(state->snapshot, table, state_key_integer(1));
     table->undecided = false;
     table->object = object;
-    rehash_kind(state, table, KIND_UNDECIDED);
+    rehash(state, table);
     undo_add(state, RECORD_DECIDE, table);
 }
 
 static void change(struct state *state, struct state_table *table, struct state_key key, struct state_value value)
 {
-    size_t owner = value.type == STATE_TABLE && value.table->status == TABLE_DELETED ? value.table->path : 0;
+    size_t owner = value.type == STATE_TABLE && value.table->status == TABLE_DELETED ? value.table->owner : 0;
     struct state_slot old;
     struct state_item *item;
     if (state->snapshot) {
@@ -225,7 +214,7 @@ static bool prepare_change(struct state *state, struct state_table *table)
 {
     if (!table->is_view) return false;
     if (table->status == TABLE_ATTACHED && state->snapshot)
-        snapshot_before(state->snapshot, (struct state_table *)table->parent, table->key);
+        snapshot_before(state->snapshot, (struct state_table *)table->parent, table_key(table));
     view_expand(table);
     return true;
 }
@@ -274,8 +263,8 @@ void state_make_array(struct state *state, struct state_table *table)
 static void exchange_root(struct state *state, struct undo_record *record, struct state_table *table)
 {
     struct state_table **root = record->kind == RECORD_ROOT ? &state->root : &state->system_root;
-    if (*root) subtree_detach(state, *root, TABLE_DELETED);
-    if (table) subtree_attach(state, table, record->kind == RECORD_ROOT ? ROOT_PATH : SYSTEM_ROOT_PATH, 1);
+    if (*root) root_detach(state, *root);
+    if (table) root_attach(state, table, record->kind == RECORD_ROOT ? ROOT_PATH : SYSTEM_ROOT_PATH);
     record->table = *root;
     *root = table;
 }
@@ -301,29 +290,66 @@ void state_put_system_root(struct state *state, struct state_table *built)
 
 /* ---- reordering ---- */
 
+/* Call this before an element moves to another key. */
+static void element_out(struct state *state, struct state_table *table, int64_t index)
+{
+    if (state->snapshot) snapshot_before(state->snapshot, table, state_key_integer(index));
+    if (table->status == TABLE_ATTACHED) term_subtract(table, state_key_integer(index), array_slot(table, index));
+}
+
+/* Call this after an element has moved to `index`. Returns its weight, which is the same for each form of a record. */
+static uint64_t element_in(struct state_table *table, int64_t index)
+{
+    const struct state_slot *slot = array_slot(table, index);
+    if (table->status == TABLE_ATTACHED) term_add(table, state_key_integer(index), slot);
+    if (slot->type == SLOT_PACKED) return slot->packed->weight;
+    if (slot->type != STATE_TABLE) return slot->type == STATE_STRING ? slot->text->size : 0;
+    table_set_parent(slot->table, table, state_key_integer(index));
+    return state_weight(slot->table);
+}
+
 /* Permutes range.count elements by `from`, or rotates them if that is null. Returns the weight of what has moved. */
 static uint64_t reorder(struct state *state, struct state_table *table, const uint32_t *from,
                         struct state_rotation range)
 {
-    const uint64_t grown = state->grown;
     uint64_t moved = 0;
     for (uint32_t i = range.first; i < range.first + range.count; i++) {
-        struct state_key key = state_key_integer((int64_t)i + 1);
-        if (from && from[i] == i) continue;
-        if (state->snapshot) snapshot_before(state->snapshot, table, key);
-        value_out(state, table, key, &table->array[i], TABLE_ATTACHED);
+        if (!from || from[i] != i) element_out(state, table, i + 1);
     }
     if (from)
-        table_permute(table, from, range.count);
+        array_permute(table, from, range.count);
     else
-        table_rotate(table, range);
+        array_rotate(table, range);
     for (uint32_t i = range.first; i < range.first + range.count; i++) {
-        if (from && from[i] == i) continue;
-        value_in(state, table, state_key_integer((int64_t)i + 1), &table->array[i]);
-        if (table->array[i].type == STATE_STRING) moved += table->array[i].text->size;
+        if (!from || from[i] != i) moved += element_in(table, i + 1);
     }
-    moved += state->grown - grown;
-    state->grown = grown;
+    rehash(state, table);
+    return moved;
+}
+
+/* Two equal parts do not turn, because the inverse rotation would turn the ring further instead of back. */
+uint32_t state_rotation_moves(const struct state_table *table, struct state_rotation rotation)
+{
+    const uint32_t rest = rotation.count - rotation.by;
+    if (rotation.count < table->count - table->string_keys || rotation.by == rest) return rotation.count;
+    return rotation.by < rest ? rotation.by : rest;
+}
+
+/* To rotate a whole list, the elements of its shorter part go round the ring to the other end. */
+static uint64_t rotate(struct state *state, struct state_table *table, struct state_rotation rotation)
+{
+    const uint32_t moves = state_rotation_moves(table, rotation);
+    if (moves == rotation.count) return reorder(state, table, NULL, rotation);
+    const int by = moves == rotation.by ? 1 : -1;
+    uint64_t moved = 0;
+    for (uint32_t i = 0; i < moves; i++) {
+        element_out(state, table, by > 0 ? 1 : table->length);
+        if (state->snapshot) snapshot_before_turn(state->snapshot, table, by);
+        array_turn(table, by);
+        terms_turn(table, by);
+        moved += element_in(table, by > 0 ? table->length : 1);
+    }
+    rehash(state, table);
     return moved;
 }
 
@@ -342,14 +368,14 @@ uint64_t state_permute(struct state *state, struct state_table *table, const uin
     assert(count <= table->length);
     if (table->status < TABLE_ATTACHED) {
         prepare_change(state, table);
-        table_permute(table, from, count);
+        array_permute(table, from, count);
         return 0;
     }
     struct undo_record *record = add_reordering(state, RECORD_PERMUTE, table);
     record->count = count;
     record->from = memory_alloc(count * sizeof *record->from);
     for (uint32_t i = 0; i < count; i++) record->from[from[i]] = i;
-    state->written += (uint64_t)count * MOVED_BYTES / 4;
+    state->written += (uint64_t)count * PERMUTED_BYTES;
     return reorder(state, table, from, (struct state_rotation){.count = count});
 }
 
@@ -360,18 +386,19 @@ uint64_t state_rotate(struct state *state, struct state_table *table, struct sta
     add_reordering(state, RECORD_ROTATE, table)->rotation =
         (struct state_rotation){rotation.first, rotation.count, rotation.count - rotation.by};
     state->written += ITEM_BYTES;
-    return reorder(state, table, NULL, rotation);
+    return rotate(state, table, rotation);
 }
 
 bool state_table_may_return(const struct state_table *table)
 {
-    return table->status == TABLE_DELETED && table->path != 0;
+    return table->status == TABLE_DELETED && table->owner != 0;
 }
 
 const struct state_table *state_parent(const struct state_table *table, struct state_key *key)
 {
-    *key = table->key;
-    return state_table_may_return(table) ? NULL : table->parent;
+    if (!table->parent || state_table_may_return(table)) return NULL;
+    *key = table_key(table);
+    return table->parent;
 }
 
 /* ---- undoing changes ---- */
@@ -398,13 +425,12 @@ static void undo_remove(struct state *state, const struct undo_record *record)
         put_attached(state, table, record->key, record->old, &nothing, &item);
         return;
     }
-    enum table_kind kind = table_kind(table);
     uint64_t weight = state_weight(table);
     table_restore_item(table, item, record->old);
     weigh(state, table, weight);
-    rehash_kind(state, table, kind);
     struct state_slot slot = item_slot(item);
     value_in(state, table, record->key, &slot);
+    rehash(state, table);
 }
 
 /* Makes the tables of a record forget the undo log, at the end of the transaction. */
@@ -425,13 +451,11 @@ static void undo(struct state *state, struct undo_record *record)
         reorder(state, record->table, record->from, (struct state_rotation){.count = record->count});
         memory_free(record->from);
         break;
-    case RECORD_ROTATE: reorder(state, record->table, NULL, record->rotation); break;
-    case RECORD_DECIDE: {
-        enum table_kind kind = table_kind(record->table);
+    case RECORD_ROTATE: rotate(state, record->table, record->rotation); break;
+    case RECORD_DECIDE:
         record->table->undecided = record->table->object = true;
-        rehash_kind(state, record->table, kind);
+        rehash(state, record->table);
         break;
-    }
     case RECORD_ROOT:
     case RECORD_SYSTEM_ROOT:
         exchange_root(state, record, record->table);
@@ -477,11 +501,6 @@ static void end(struct state *state)
 void state_observe(const struct state *state, const struct state_observer *observer)
 {
     ((struct state *)state)->observer = observer; /* its content stays the same */
-}
-
-uint64_t state_table_path(const struct state_table *table)
-{
-    return table->path;
 }
 
 uint64_t state_path_hash(uint64_t parent, const struct state_key *key)

@@ -114,13 +114,13 @@ void state_begin(struct state *state);
 void state_commit(struct state *state);
 void state_rollback(struct state *state);
 bool state_is_open(const struct state *state); /* between begin and commit or rollback */
-/* The work since begin, in bytes: keys, values, 32 for each item, 64 for each element moved. */
+/* The work since begin, in bytes: keys, values, 32 for each item, 16 for each element permuted. */
 uint64_t state_written(const struct state *state);
 /* The tree's size in bytes (README.md compares it with real memory). It depends on the content alone, so it is equal
  * on every node and platform. O(1). */
 uint64_t state_bytes(const struct state *state);
-/* What was added to state_bytes since begin, without subtracting removals: the transaction needs this memory until its
- * end. */
+/* What puts have added to state_bytes since begin, without subtracting removals: the transaction needs this memory
+ * until its end. */
 uint64_t state_grown(const struct state *state);
 /* Returns the records that were read or changed to their compact form, if there are more than `spared`. Invalidates
  * cursors, borrowed strings, and the pointers and tags of tables without a reference. Does nothing in a transaction. */
@@ -163,6 +163,9 @@ struct state_rotation {
     uint32_t first, count, by;
 };
 uint64_t state_rotate(struct state *state, struct state_table *table, struct state_rotation rotation);
+/* Returns how many elements state_rotate would move: `count`, or only the shorter part if the range has all integer
+ * keys of the table. */
+uint32_t state_rotation_moves(const struct state_table *table, struct state_rotation rotation);
 
 /* A table's part of state_bytes: without its nested tables in O(1), or with them. It need not be in the tree. */
 uint64_t state_weight(const struct state_table *table);

@@ -1,12 +1,10 @@
 /*
- * One table: the run 1..length in an array, the other keys as items in two trees. This file keeps the run exact; it
- * knows nothing about transactions or hashes. See internal.h.
+ * One table: the keys 1..span in an array (array.c), the other keys as items in two trees. This file knows nothing
+ * about transactions or hashes. See internal.h.
  */
 #include "state/internal.h"
 
 #include "base/memory.h"
-
-#define ARRAY_FIRST 4
 
 static const struct state_slot nothing = {.type = STATE_NIL};
 
@@ -42,7 +40,9 @@ unsigned state_height(const struct state_table *table)
 void table_each(const struct state_table *table, table_visit *visit, void *context)
 {
     assert(!table->is_view);
-    for (uint32_t i = 0; i < table->length; i++) visit(state_key_integer((int64_t)i + 1), &table->array[i], context);
+    for (int64_t key = 1; key <= table->span; key++) {
+        if (array_slot(table, key)->type != STATE_NIL) visit(state_key_integer(key), array_slot(table, key), context);
+    }
     const struct state_node *trees[] = {table->integers, table->strings};
     for (int t = 0; t < 2; t++) {
         struct btree_position position = btree_seek(trees[t], NULL, false, false);
@@ -55,9 +55,10 @@ void table_each(const struct state_table *table, table_visit *visit, void *conte
     }
 }
 
-static bool in_run(const struct state_table *table, struct state_key key)
+/* Does a new key belong into the array? */
+static bool joins_array(const struct state_table *table, struct state_key key)
 {
-    return !key.is_string && key.integer >= 1 && key.integer <= (int64_t)table->length;
+    return !key.is_string && key.integer >= 1 && key.integer <= (int64_t)table->span + 1;
 }
 
 /* Adds an item that is already in the B+tree to the hash index. A tree with one leaf needs no index. */
@@ -94,48 +95,6 @@ static void count_values(struct state_table *table, const struct state_slot *gon
     if (come->type == STATE_STRING) table->texts += text_weight(come->text->size);
 }
 
-static void append_to_run(struct state_table *table, struct state_slot slot)
-{
-    if (table->length == table->capacity) {
-        assert(table->capacity <= UINT32_MAX / 2);
-        table->capacity = table->capacity ? table->capacity * 2 : ARRAY_FIRST;
-        table->array = memory_resize(table->array, table->capacity, sizeof *table->array);
-    }
-    table->array[table->length++] = slot;
-}
-
-/* Moves the elements that continue the run from the B+tree into the array. */
-static void extend_run(struct state_table *table, uint64_t *moved)
-{
-    while (table->integers) {
-        struct state_key next = state_key_integer((int64_t)table->length + 1);
-        if (!btree_find(table->integers, next)) break;
-        struct state_item *item = btree_remove(&table->integers, next);
-        append_to_run(table, item_take(item));
-        item_free(item);
-        ++*moved;
-    }
-}
-
-/* The element after `length` was removed; the ones after it no longer belong to the run. */
-static void cut_run(struct state_table *table, uint32_t length, uint64_t *moved)
-{
-    for (uint32_t i = length + 1; i < table->length; i++) {
-        struct state_key key = state_key_integer((int64_t)i + 1);
-        btree_insert(&table->integers, item_new(key, table->array[i]));
-        ++*moved;
-    }
-    table->length = length;
-    if (length == 0) {
-        memory_free(table->array);
-        table->array = NULL;
-        table->capacity = 0;
-    } else if (length < table->capacity / 4) {
-        table->capacity /= 2;
-        table->array = memory_resize(table->array, table->capacity, sizeof *table->array);
-    }
-}
-
 /* ---- keys ---- */
 
 struct state_table *state_build(bool object)
@@ -150,8 +109,9 @@ void table_free(struct state_table *table)
 {
     pack_queue_remove(table);
     packed_free(table->packed);
-    for (uint32_t i = 0; table->array && i < table->length; i++) slot_deinit(&table->array[i]);
+    for (int64_t key = 1; key <= table->span; key++) slot_deinit(array_slot(table, key));
     memory_free(table->array);
+    btree_free(table->holes, item_free);
     btree_free(table->integers, item_free);
     btree_free(table->strings, item_free);
     hash_index_free(table->index);
@@ -166,7 +126,7 @@ struct state_slot table_find(const struct state_table *table, struct state_key k
 {
     assert(!table->is_view);
     *item = NULL;
-    if (in_run(table, key)) return table->array[key.integer - 1];
+    if (array_spans(table, key)) return *array_slot(table, key.integer);
     if (table->index && key.is_string) {
         struct state_item **found = hash_index_find(table->index, key.string);
         if (found) *item = *found;
@@ -181,7 +141,7 @@ void table_set(struct state_table *table, struct state_key key, struct state_ite
     if (item) {
         item_set(item, slot);
     } else {
-        table->array[key.integer - 1] = slot;
+        *array_slot(table, key.integer) = slot;
     }
 }
 
@@ -197,7 +157,7 @@ struct state_item *table_refit(struct state_table *table, struct state_item *ite
 
 INLINE_CALLS
 struct state_item *table_put(struct state_table *table, struct state_key key, struct state_slot slot,
-                             struct state_slot *old, uint64_t *moved)
+                             struct state_slot *old)
 {
     assert(slot.type != STATE_NIL);
     struct state_item *item;
@@ -210,9 +170,8 @@ struct state_item *table_put(struct state_table *table, struct state_key key, st
     }
     table->count++;
     table->revision++;
-    if (!key.is_string && key.integer == (int64_t)table->length + 1) {
-        append_to_run(table, slot);
-        extend_run(table, moved);
+    if (joins_array(table, key)) {
+        array_add(table, key.integer, slot);
         return NULL;
     }
     item = item_new(key, slot);
@@ -224,16 +183,14 @@ struct state_item *table_put(struct state_table *table, struct state_key key, st
     return NULL;
 }
 
-struct state_item *table_remove(struct state_table *table, struct state_key key, struct state_slot *old,
-                                uint64_t *moved)
+struct state_item *table_remove(struct state_table *table, struct state_key key, struct state_slot *old)
 {
     struct state_item *item = NULL;
     assert(table->count > 0);
     table->count--;
     table->revision++;
-    if (in_run(table, key)) {
-        *old = table->array[key.integer - 1];
-        cut_run(table, (uint32_t)(key.integer - 1), moved);
+    if (array_spans(table, key)) {
+        *old = array_remove(table, key.integer);
     } else {
         item = btree_remove(key.is_string ? &table->strings : &table->integers, key);
         *old = item_take(item);
@@ -264,43 +221,14 @@ void table_append(struct state_table *table, struct state_key key, struct state_
     count_values(table, &nothing, &slot);
     table->count++;
     table->revision++;
-    if (!key.is_string && key.integer == (int64_t)table->length + 1) {
-        append_to_run(table, slot);
+    if (joins_array(table, key)) {
+        array_add(table, key.integer, slot);
         return;
     }
     struct state_item *item = item_new(key, slot);
     btree_append(key.is_string ? &table->strings : &table->integers, item);
     count_key(table, item);
     if (key.is_string) index_item(table, item, announced);
-}
-
-void table_permute(struct state_table *table, const uint32_t *from, uint32_t count)
-{
-    assert(count <= table->length);
-    struct state_slot *before = memory_alloc(count * sizeof *before);
-    if (count) memcpy(before, table->array, count * sizeof *before);
-    for (uint32_t i = 0; i < count; i++) {
-        assert(from[i] < count);
-        table->array[i] = before[from[i]];
-    }
-    memory_free(before);
-}
-
-static void reverse(struct state_slot *slots, uint32_t count)
-{
-    for (uint32_t i = 0; i < count / 2; i++) {
-        struct state_slot slot = slots[i];
-        slots[i] = slots[count - 1 - i];
-        slots[count - 1 - i] = slot;
-    }
-}
-
-void table_rotate(struct state_table *table, struct state_rotation rotation)
-{
-    struct state_slot *slots = table->array + rotation.first;
-    reverse(slots, rotation.by);
-    reverse(slots + rotation.by, rotation.count - rotation.by);
-    reverse(slots, rotation.count);
 }
 
 static void visit_bytes(struct state_key key, struct state_slot *slot, void *context)

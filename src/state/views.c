@@ -15,8 +15,7 @@
 struct pack_entry {
     struct pack_entry *next, **link;
     struct state_table *table, *parent;
-    struct state_key key;    /* a string is borrowed from the parent's item */
-    struct state_item *item; /* that item, or null if it is not known */
+    struct state_item *item; /* the parent's item of a string key, or null if it is not known */
     bool waiting;
 };
 
@@ -46,12 +45,12 @@ static bool may_be_record(const struct state_table *table)
            table->texts <= 2 * PACKED_STRINGS_MAX;
 }
 
-void pack_queue_add(struct state_table *parent, struct state_key key, struct state_table *table)
+void pack_queue_add(struct state_table *parent, struct state_table *table)
 {
     assert(!table->pack_entry && table->status == TABLE_ATTACHED);
     if (!may_be_record(table)) return;
     table->pack_entry = pool_alloc(sizeof *table->pack_entry);
-    *table->pack_entry = (struct pack_entry){.table = table, .parent = parent, .key = key};
+    *table->pack_entry = (struct pack_entry){.table = table, .parent = parent};
     enlist(table->pack_entry, false);
 }
 
@@ -79,19 +78,18 @@ struct state_table *view_new(struct packed *packed)
 struct state_table *view_open(const struct state_table *of, struct state_key key, struct state_item *item)
 {
     struct state_table *parent = (struct state_table *)of; /* its content stays the same */
-    struct state_table *view = view_new((item ? item_take(item) : parent->array[key.integer - 1]).packed);
+    struct state_table *view = view_new((item ? item_take(item) : *array_slot(parent, key.integer)).packed);
     table_set(parent, key, item, (struct state_slot){.type = STATE_TABLE, .table = view});
     view->status = parent->status == TABLE_LOOSE ? TABLE_HELD : parent->status;
     if (view->status == TABLE_HELD) return view;
     view->depth = (uint8_t)(parent->depth + 1u);
     view->pack_queue = parent->pack_queue;
-    view->parent = parent;
-    view->key = item ? item_key(item) : key;
+    table_set_parent(view, parent, item ? item_key(item) : key);
     struct state_snapshot *snapshot = parent->pack_queue->state->snapshot;
     if (snapshot && !snapshot_needs(snapshot, parent, key)) snapshot_joins(snapshot, view);
     if (view->status != TABLE_ATTACHED) return view;
-    view->path = path_of(parent, key);
-    pack_queue_add(parent, view->key, view);
+    if (key.is_string) view->factor = key_factor(key, parent->depth);
+    pack_queue_add(parent, view);
     if (key.is_string && view->pack_entry) view->pack_entry->item = item;
     return view;
 }
@@ -101,11 +99,13 @@ void view_expand(struct state_table *view)
 {
     struct state_field field;
     view->is_view = false;
-    view->sum = view->count = view->length = view->string_keys = 0;
+    view->sums[0] = view->sums[1] = view->count = view->length = view->string_keys = 0;
     for (struct packed_reader reader = packed_read(view->packed); packed_next(&reader, &field);) {
-        if (view->status == TABLE_ATTACHED) view->sum += field_hash(view->path, &field);
-        table_append(view, field.key, slot_of(field.value), 0);
+        const struct state_slot slot = slot_of(field.value);
+        if (view->status == TABLE_ATTACHED) term_add(view, field.key, &slot);
+        table_append(view, field.key, slot, 0);
     }
+    view->digest = digest_of_sums(view);
 }
 
 /* ---- from a table to bytes ---- */
@@ -132,11 +132,11 @@ struct packed *view_pack(const struct state_table *table)
     return packed_new(fields, table->count, state_is_object(table));
 }
 
-/* Returns the item that holds a table of the queue, or null in the run. */
+/* Returns the item that holds a table of the queue, or null in the array. */
 static struct state_item *item_of(const struct pack_entry *entry)
 {
     struct state_item *item = entry->item;
-    struct state_slot there = item ? item_slot(item) : table_find(entry->parent, entry->key, &item);
+    struct state_slot there = item ? item_slot(item) : table_find(entry->parent, table_key(entry->table), &item);
     assert(there.type == STATE_TABLE && there.table == entry->table);
     return item;
 }
@@ -144,11 +144,12 @@ static struct state_item *item_of(const struct pack_entry *entry)
 struct state_item *view_replace(struct state_table *table, struct packed *packed)
 {
     const struct pack_entry entry = *table->pack_entry;
+    const struct state_key key = table_key(table);
     struct state_item *item = item_of(&entry);
     if (table->packed == packed) table->packed = NULL;
     table_free(table);
-    table_set(entry.parent, entry.key, item, (struct state_slot){.type = SLOT_PACKED, .packed = packed});
-    return entry.key.is_string ? item : NULL;
+    table_set(entry.parent, key, item, (struct state_slot){.type = SLOT_PACKED, .packed = packed});
+    return key.is_string ? item : NULL;
 }
 
 static void pack(struct state *state, struct pack_entry *entry)

@@ -40,7 +40,7 @@ describe("a long command has the result of a single call", function()
     ["if it matches a pattern"] = "return #('a'):rep(200):gsub('a-a-b', '')",
     ["if it deletes a large table in one step"] = "state.holder = nil",
     ["if it moves a large table in one step"] = "state.other = state.holder",
-    ["if it shifts a long list"] = "return table.remove(state.list, 1)",
+    ["if it shifts a long list"] = "return table.remove(state.list, 2)",
     ["if it returns a large table"] = "return state.holder",
     ["if it stores one table many times"] = "local t = { 1 } for _ = 1, 10 do t = { t, t } end state.t = t",
     ["if it stores a value that is refused"] = "local t = { type } for _ = 1, 10 do t = { t, t } end " ..

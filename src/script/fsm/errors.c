@@ -157,7 +157,8 @@ static bool exceeds_limit(const struct fsm *fsm)
 
 bool fsm_is_full(const struct fsm *fsm, uint64_t before)
 {
-    if (state_bytes(fsm->state) <= before) return false;
+    /* Deleting from a list makes the keys after the gap weigh more, but a full state must allow every deletion. */
+    if (state_bytes(fsm->state) <= before || state_grown(fsm->state) == 0) return false;
     return exceeds_limit(fsm) || (fsm->entry.no_growth && (fsm->overdraft_percent == 0 || fsm->entry.overdrawn));
 }
 

@@ -18,6 +18,12 @@
 #define DETACHED     0xc1 /* Such a path begins with this byte, which msgpack never uses. */
 #define EXPIRY_BYTES 64   /* Each expiry that moves is charged as so many bytes, plus its path. */
 
+/* How the elements of a list have moved: to `positions` if that is not null, or else by the rotation. */
+struct reordering {
+    struct state_rotation range;
+    const uint32_t *positions;
+};
+
 /* ---- paths ---- */
 
 static void write_detached(const struct state_table *table, struct buffer *out)
@@ -100,9 +106,17 @@ static void copy_below(struct fsm *fsm)
     }
 }
 
-/* Sets or removes the carried expiries from byte `from` on, below fsm->path. `positions` has the new positions of the
- * first `count` elements of a list. Returns the bytes to charge, and stops when they exceed `bytes_max`. */
-static uint64_t write_carried(struct fsm *fsm, size_t from, bool removes, const uint32_t *positions, uint32_t count,
+static struct state_key moved_key(const struct reordering *moved, struct state_key key)
+{
+    const int64_t first = moved->range.first, count = moved->range.count;
+    if (key.is_string || key.integer <= first || key.integer > first + count) return key;
+    if (moved->positions) return state_key_integer(moved->positions[key.integer - 1]);
+    return state_key_integer(first + 1 + (key.integer - first - 1 + count - moved->range.by) % count);
+}
+
+/* Sets or removes the carried expiries from byte `from` on, below fsm->path. `moved` may be null. Returns the bytes to
+ * charge, and stops when they exceed `bytes_max`. */
+static uint64_t write_carried(struct fsm *fsm, size_t from, bool removes, const struct reordering *moved,
                               uint64_t bytes_max)
 {
     if (fsm->carried.size == from) return 0;
@@ -114,9 +128,7 @@ static uint64_t write_carried(struct fsm *fsm, size_t from, bool removes, const 
     while (mp_read(&reader, &time) && mp_read_string(&reader, &rest)) {
         struct mp_reader keys = mp_reader_of(rest);
         struct state_key first = tree_read_key(&keys);
-        if (!first.is_string && first.integer >= 1 && first.integer <= count)
-            first.integer = positions[first.integer - 1];
-        tree_write_key(first, &fsm->path);
+        tree_write_key(moved ? moved_key(moved, first) : first, &fsm->path);
         buffer_append(&fsm->path, keys.at, (size_t)(keys.end - keys.at));
         set(fsm, buffer_slice(&fsm->path), removes ? state_nil() : state_integer(time.integer));
         written += EXPIRY_BYTES + fsm->path.size;
@@ -131,7 +143,7 @@ static size_t take_below(struct fsm *fsm)
 {
     size_t from = fsm->carried.size;
     copy_below(fsm);
-    write_carried(fsm, from, true, NULL, 0, UINT64_MAX);
+    write_carried(fsm, from, true, NULL, UINT64_MAX);
     return from;
 }
 
@@ -149,7 +161,7 @@ static void detach_below(struct fsm *fsm, const struct state_table *table)
     if (fsm->mode != FSM_IDLE) {
         buffer_clear(&fsm->path);
         write_detached(table, &fsm->path);
-        write_carried(fsm, from, false, NULL, 0, UINT64_MAX);
+        write_carried(fsm, from, false, NULL, UINT64_MAX);
     }
     fsm->carried.size = from;
 }
@@ -177,12 +189,11 @@ void expiry_copy_from(struct fsm *fsm, const struct state_table *table)
     copy_below(fsm);
 }
 
-static void write_carried_charged(lua_State *L, const uint32_t *positions, uint32_t count)
+static void write_carried_charged(lua_State *L, const struct reordering *moved)
 {
     struct fsm *fsm = fsm_of(L);
     if (fsm->carried.size > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
-    uint64_t before = state_written(fsm->state),
-             written = write_carried(fsm, 0, false, positions, count, fsm->budget.memory_max);
+    uint64_t before = state_written(fsm->state), written = write_carried(fsm, 0, false, moved, fsm->budget.memory_max);
     if (written > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
     buffer_clear(&fsm->carried);
     budget_charge_bytes(L, written);
@@ -193,7 +204,7 @@ void expiry_copy_to(lua_State *L, const struct state_table *table)
 {
     if (fsm_of(L)->carried.size == 0) return;
     find_path(fsm_of(L), table, NULL);
-    write_carried_charged(L, NULL, 0);
+    write_carried_charged(L, NULL);
 }
 
 bool expiry_is_within(struct fsm *fsm, const struct state_table *table)
@@ -206,15 +217,13 @@ bool expiry_is_within(struct fsm *fsm, const struct state_table *table)
     return expiries && tree_next(expiries, (struct state_range){.prefix = path}, &own, &key, &time);
 }
 
-/* The new positions of the list's first `count` elements are in the userdata on top, which is popped. */
-static void move_with_elements(lua_State *L, const struct state_table *table, uint32_t count)
+static void move_with_elements(lua_State *L, const struct state_table *table, struct reordering moved)
 {
     struct fsm *fsm = fsm_of(L);
     find_path(fsm, table, NULL);
     buffer_clear(&fsm->carried);
     take_below(fsm);
-    write_carried_charged(L, lua_touserdata(L, -1), count);
-    lua_pop(L, 1);
+    write_carried_charged(L, &moved);
 }
 
 void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count)
@@ -222,20 +231,13 @@ void expiry_permute(lua_State *L, const struct state_table *table, const uint32_
     if (!expiry_is_within(fsm_of(L), table)) return;
     uint32_t *positions = lua_newuserdatauv(L, count * sizeof *positions, 0);
     for (uint32_t i = 0; i < count; i++) positions[from[i]] = i + 1;
-    move_with_elements(L, table, count);
+    move_with_elements(L, table, (struct reordering){{.count = count}, positions});
+    lua_pop(L, 1);
 }
 
 void expiry_rotate(lua_State *L, const struct state_table *table, struct state_rotation rotation)
 {
-    if (!expiry_is_within(fsm_of(L), table)) return;
-    const uint32_t first = rotation.first, end = first + rotation.count;
-    budget_charge(L, first);
-    uint32_t *positions = lua_newuserdatauv(L, end * sizeof *positions, 0);
-    for (uint32_t i = 0; i < end; i++)
-        positions[i] = 1 + (i < first                 ? i
-                            : i < first + rotation.by ? i + rotation.count - rotation.by
-                                                      : i - rotation.by);
-    move_with_elements(L, table, end);
+    if (expiry_is_within(fsm_of(L), table)) move_with_elements(L, table, (struct reordering){.range = rotation});
 }
 
 /* An expiry ends with its key, so the key exists. */

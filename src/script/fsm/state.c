@@ -285,8 +285,9 @@ static void rotate(lua_State *L, struct state_table *table, lua_Integer first, l
     struct state *state = fsm_of(L)->state;
     const struct state_rotation rotation = {(uint32_t)first - 1, (uint32_t)count, (uint32_t)by};
     uint64_t before = state_written(state);
-    budget_charge(L, 2 * (uint64_t)count);
-    fsm_expect_table(L, table);
+    const uint64_t moves = state_rotation_moves(table, rotation);
+    budget_charge(L, 2 * moves);
+    budget_expect(L, FSM_KEY_STEPS * moves);
     budget_charge(L, state_rotate(state, table, rotation) / MOVED_PER_STEP);
     fsm_charge_written(L, before);
     expiry_rotate(L, table, rotation);

@@ -3,7 +3,7 @@
  * root of the state. That root is a list. Snapshots contain it, so its format must not change:
  *
  *   1  queue      time, 'K', path -> true;  time, 'T', id -> due, period, [command, argument]
- *   2  timers     -id -> time. Negative, because deleting the first of the keys 1..n moves all the others
+ *   2  timers     -id -> time
  *   3  expiries   path -> time
  *   4  the last id
  *   5  the shift, if the time was ever set back: all times here are so much later than the replicated time
