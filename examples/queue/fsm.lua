@@ -2,7 +2,6 @@
 local fsm = { version = 1, commands = {}, queries = {} }
 
 local YEAR_MS = 365 * 24 * 60 * 60 * 1000
-local FIRST_ID = 1001 -- keys from 1 would form a list, and deleting the first of a list moves all the others
 
 -- `ready` and `dead` are sets of ids, so the oldest job comes first.
 function fsm.init() return { jobs = {}, ready = {}, dead = {}, pushed = 0, done = 0 } end
@@ -49,7 +48,7 @@ end
 
 -- Adds a job, and returns its id.
 function fsm.commands.push(state, command, ctx)
-  local id, job = FIRST_ID + state.pushed, {
+  local id, job = state.pushed + 1, {
     body = command.body,
     status = "new",
     attempt = 0,
@@ -57,7 +56,7 @@ function fsm.commands.push(state, command, ctx)
     retry_ms = number(command, "retry_ms", 1000, 0, 3600000),
   }
   enqueue(state, id, job, number(command, "delay_ms", 0, 0, YEAR_MS), ctx)
-  state.jobs[id], state.pushed = job, state.pushed + 1
+  state.jobs[id], state.pushed = job, id
   return id
 end
 

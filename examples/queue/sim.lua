@@ -2,7 +2,7 @@
 local taken, dead = {}, {} -- what the clients have learned from their answers
 
 local function report(random)
-  local job = taken[#taken - random(0, 1)] or { id = 1001, attempt = 1 }
+  local job = taken[#taken - random(0, 1)] or { id = 1, attempt = 1 }
   return { id = job.id, attempt = job.attempt }
 end
 
@@ -14,7 +14,7 @@ return {
     take = function(random) return { timeout_ms = random(500) } end,
     ack = report,
     fail = report,
-    revive = function() return { id = dead[1] and dead[1].id or 1001 } end,
+    revive = function() return { id = dead[1] and dead[1].id or 1 } end,
   },
   queries = { counts = function() return {} end, dead = function() return {} end },
   weights = { push = 2, take = 5, ack = 5, fail = 2, revive = 2, counts = 1, dead = 1 },
