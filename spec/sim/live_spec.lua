@@ -127,6 +127,18 @@ describe("a live query", function()
     assert.equal(4, runs(c, "n1"))
   end)
 
+  it("notices each of several keys that one command appends", function()
+    local c <close> = sim.cluster { app = folder, nodes = 1 }
+    local followed, changes = {}, {}
+    for k = 4, 6 do
+      followed[k] = c:live("read", { how = "key", path = { "a" }, k = k }, { timeout = 0.1 })
+      followed[k]()
+      changes[#changes + 1] = { how = "set", path = { "a" }, k = k, v = k }
+    end
+    c:propose("write", changes)
+    for k = 4, 6 do assert.equal(k, (followed[k]())) end
+  end)
+
   it("notices a change among more reads than are noted", function()
     local c <close> = sim.cluster { app = folder, nodes = 1 }
     local many = {}

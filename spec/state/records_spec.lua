@@ -239,7 +239,7 @@ describe("records", function()
     was_packed "record"
     assert.is_false(was_packed "nested")
     local record = tree:root():get "record"
-    in_transaction(tree, function() record:put("n", 3) end)
+    in_transaction(tree, function() record:put("n", "no longer a view") end)
     record:release()
     local snapshot = tree:snapshot()
     was_packed "record"
@@ -247,6 +247,35 @@ describe("records", function()
     snapshot:finish()
     tree:pack()
     assert.is_true(was_packed "record")
+    snapshot = tree:snapshot()
+    was_packed "record"
+    assert.is_true(was_packed "record", "a number is overwritten in the view, which no snapshot refers to")
+    snapshot:finish()
+  end)
+
+  it("give a field any other value, also twice, and undo that after they were packed again", function()
+    local values = { true, false, state.null, "", "v", table.unpack(NUMBERS) }
+    for _, old in ipairs(values) do
+      for _, new in ipairs(values) do
+        for key, make in pairs {
+          n = function(value) return { a = "x", n = value, z = 1 } end,
+          [2] = function(value) return { "x", value, 1 } end,
+        } do
+          local tree = state.new()
+          in_transaction(tree, function(root) root:put_record("r", make(old)) end)
+          for _, releases in ipairs { true, false } do
+            tree:begin()
+            local record = tree:root():get "r"
+            record:put(key, 1)
+            record:put(key, new)
+            if releases then record:release(true) end
+            assert_alike(tree_of { r = make(new) }, tree)
+            tree:rollback()
+            assert_alike(tree_of { r = make(old) }, tree)
+          end
+        end
+      end
+    end
   end)
 
   it("encode short strings as ordinary tables do, wherever a byte is not ASCII", function()

@@ -97,6 +97,20 @@ describe("the state tree", function()
     end)
   end)
 
+  it("undoes any number of appends, and the changes between them", function()
+    local tree = tree_of { list = { 1 }, other = { 1 } }
+    local bytes, hash = tree:encode(), tree:hash()
+    tree:begin()
+    local list, other = tree:root():get "list", tree:root():get "other"
+    for i = 2, 70000 do list:put(i, i % 1000 == 0 and { i } or i) end
+    other:put(70001, true)
+    for _, key in ipairs { 70001, 70001, 70002, 70004, math.maxinteger, math.mininteger, 0, 1 } do
+      list:put(key, "x")
+    end
+    tree:rollback()
+    assert.same({ bytes, hash }, { tree:encode(), tree:hash() })
+  end)
+
   it("scans ranges and prefixes, both ways, both ends included", function()
     local tree = state.new()
     in_transaction(tree, function(root)

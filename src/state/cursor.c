@@ -8,24 +8,23 @@
 
 #include "base/memory.h"
 
+/* A key is an item of a tree, or an index of the array. With neither, there is no such key. */
 struct found {
-    struct state_key key;
-    struct state_slot slot; /* NIL: no such key */
-    struct btree_position position;
+    struct state_item *item;
+    struct btree_position position; /* of the item */
+    int64_t index;
 };
 
 /* ---- where to continue ---- */
 
-static struct found in_array(const struct state_table *table, int64_t at)
+static struct found in_array(int64_t index)
 {
-    return (struct found){.key = state_key_integer(at), .slot = *array_slot(table, at)};
+    return (struct found){.index = index};
 }
 
 static struct found in_tree(struct btree_position position)
 {
-    struct state_item *item = btree_item(position);
-    if (!item) return (struct found){.slot.type = STATE_NIL};
-    return (struct found){.key = item_key(item), .slot = item_slot(item), .position = position};
+    return (struct found){.item = btree_item(position), .position = position};
 }
 
 /* Finds the nearer of the next key in the tree and the next in the array. */
@@ -38,24 +37,24 @@ static struct found seek_integer(const struct state_table *table, const struct s
     if (key && reverse && key->integer <= span) at = key->integer < 1 ? 0 : key->integer - beyond;
     at = array_seek(table, at, reverse);
     if (at < 1 || at > span) return tree;
-    if (tree.slot.type != STATE_NIL && (tree.key.integer < at) != reverse) return tree;
-    return in_array(table, at);
+    if (tree.item && (item_key(tree.item).integer < at) != reverse) return tree;
+    return in_array(at);
 }
 
 /* Finds the first key at or beyond `key` in the cursor's direction; null: from the beginning. */
 static struct found seek(const struct state_table *table, const struct state_key *key, bool beyond, bool reverse)
 {
     if (!reverse) {
-        struct found found = {.slot.type = STATE_NIL};
+        struct found found = {0};
         if (!key || !key->is_string) {
             found = seek_integer(table, key, beyond, false);
             key = NULL;
         }
-        return found.slot.type != STATE_NIL ? found : in_tree(btree_seek(table->strings, key, beyond, false));
+        return found.item || found.index ? found : in_tree(btree_seek(table->strings, key, beyond, false));
     }
     if (!key || key->is_string) {
         struct found found = in_tree(btree_seek(table->strings, key, beyond, true));
-        if (found.slot.type != STATE_NIL) return found;
+        if (found.item) return found;
         key = NULL;
     }
     return seek_integer(table, key, beyond, true);
@@ -69,13 +68,12 @@ static struct found step(const struct state_cursor *cursor)
     if (array_spans(table, last)) {
         int64_t next = last.integer + (reverse ? -1 : 1);
         if (next < 1 || next > table->length) next = array_seek(table, next, reverse);
-        if (next >= 1 && next <= table->span) return in_array(table, next);
+        if (next >= 1 && next <= table->span) return in_array(next);
     } else if (cursor->leaf && cursor->revision == table->revision) {
         struct found found = in_tree(btree_step((struct btree_position){cursor->leaf, cursor->at}, reverse));
-        if (found.slot.type != STATE_NIL && last.is_string) return found;
-        if (found.slot.type != STATE_NIL && (found.key.integer < 1) == (last.integer < 1)) return found;
+        if (found.item && (last.is_string || (item_key(found.item).integer < 1) == (last.integer < 1))) return found;
     }
-    return seek(table, &last, true, reverse);
+    return seek(table, &cursor->last, true, reverse);
 }
 
 /* ---- where to begin ---- */
@@ -131,17 +129,16 @@ struct state_slot scan_next(struct state_cursor *cursor, struct state_key *key)
 {
     if (cursor->ended) return (struct state_slot){.type = STATE_NIL};
     struct found found = cursor->begun ? step(cursor) : first(cursor->table, &cursor->range);
-    if (found.slot.type == STATE_NIL || !in_range(&cursor->range, found.key)) {
-        cursor->ended = true;
-        return (struct state_slot){.type = STATE_NIL};
-    }
+    const struct state_key next = found.item ? item_key(found.item) : state_key_integer(found.index);
+    cursor->ended = (!found.item && found.index == 0) || !in_range(&cursor->range, next);
+    if (cursor->ended) return (struct state_slot){.type = STATE_NIL};
     cursor->begun = true;
-    cursor->last = found.key;
+    cursor->last = next;
     cursor->leaf = found.position.leaf;
     cursor->at = found.position.at;
     cursor->revision = cursor->table->revision;
-    *key = found.key;
-    return found.slot;
+    *key = next;
+    return found.item ? item_slot(found.item) : *array_slot(cursor->table, found.index);
 }
 
 /* Steps forward in a view; `at` is the offset of the next field. After the view was expanded, step searches for the
@@ -165,7 +162,7 @@ static bool next_in_view(struct state_cursor *cursor, struct state_key *key, str
     return false;
 }
 
-bool state_scan_next(struct state_cursor *cursor, struct state_key *key, struct state_value *value)
+INLINE_CALLS bool state_scan_next(struct state_cursor *cursor, struct state_key *key, struct state_value *value)
 {
     const struct state_table *table = cursor->table;
     if (table->is_view && !cursor->range.reverse) return next_in_view(cursor, key, value);

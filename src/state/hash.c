@@ -221,7 +221,7 @@ void value_attach(struct state *state, struct state_table *table, struct state_k
     } else if (slot->type == STATE_TABLE) {
         subtree_attach(state, slot->table, table->depth + 1u);
         table_set_parent(slot->table, table, key);
-        pack_queue_add(table, slot->table);
+        pack_queue_add(slot->table);
     }
     term_add(table, key, slot);
 }

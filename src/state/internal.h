@@ -69,6 +69,10 @@ struct packed *packed_new(const struct state_field *fields, unsigned count, bool
 struct packed *packed_copy(const struct packed *packed);
 void packed_free(struct packed *packed); /* null is allowed */
 struct state_value packed_get(const struct packed *packed, struct state_key key);
+/* Gives a key another value in place, and returns the previous field in *old. Returns false, and changes nothing,
+ * unless the key exists and both values are encoded in the same number of bytes and are not strings. So the record
+ * keeps its weight, and borrowed strings stay as they are. */
+bool packed_overwrite(struct packed *packed, const struct state_field *field, struct state_field *old);
 static inline size_t packed_size(const struct packed *packed)
 {
     return sizeof *packed + packed->size;
@@ -101,7 +105,9 @@ MP_INLINE bool packed_next(struct packed_reader *reader, struct state_field *fie
     field->value.type = STATE_STRING;
     if (mp_try_string(bytes, &field->value.string)) return true;
     field->value.type = STATE_INTEGER;
-    return mp_try_integer(bytes, &field->value.integer) || packed_read_value(bytes, &field->value);
+    if (mp_try_integer(bytes, &field->value.integer)) return true;
+    field->value.type = STATE_BOOLEAN;
+    return mp_try_boolean(bytes, &field->value.boolean) || packed_read_value(bytes, &field->value);
 }
 
 /* ---- stored values and items (slot.c) ---- */
@@ -134,7 +140,8 @@ void text_free(struct state_text *text);
 static inline struct state_value slot_value(const struct state_slot *slot)
 {
     assert(slot->type != SLOT_PACKED);
-    struct state_value value = {.type = (enum state_type)slot->type, .integer = slot->integer};
+    struct state_value value = state_integer(slot->integer);
+    value.type = (enum state_type)slot->type;
     if (value.type == STATE_STRING) value.string = slice_of(slot->text->bytes, slot->text->size);
     return value;
 }
@@ -253,7 +260,9 @@ struct state_table {
     struct overlay *overlay;          /* values that a snapshot still needs (snapshot.c); null: none */
     struct packed *packed;            /* a view's content; after view_expand only kept for borrowed strings */
     struct pack_queue *pack_queue;    /* of its tree; null while it is being built */
-    struct pack_entry *pack_entry;    /* null: none */
+    struct state_table *next_queued;  /* in the pack queue */
+    struct state_table **queued;      /* the queue's pointer to this table; null: it is not in the queue */
+    struct state_item *item;          /* while it is queued: the parent's item of a string key, or null if unknown */
     const struct state_table *parent; /* where it was put last, once it has been in the tree */
     struct state_key key;             /* in the parent: see table_key. A string is borrowed from the parent's item */
     uint64_t texts;                   /* the weight of its strings: values and long keys */
@@ -270,7 +279,8 @@ struct state_table {
     uint8_t depth;      /* in the tree, or before it was taken out */
     bool object;        /* its kind, whatever keys it has; see state_is_object */
     bool undecided;     /* see state.h; such a table is never packed */
-    bool is_view;       /* it has its counts of keys, but no array, trees or texts */
+    bool is_view;       /* it has its counts of keys, but no array, trees or texts; its sums count only changes */
+    bool waiting;       /* it is queued until a snapshot has ended */
 };
 
 enum table_kind { KIND_ARRAY, KIND_OBJECT, KIND_UNDECIDED };
@@ -344,7 +354,7 @@ void array_turn(struct state_table *table, int by);
  * tables to another state. */
 struct pack_queue {
     struct state *state;
-    struct pack_entry *fresh, *waiting; /* waiting: for the end of a snapshot */
+    struct state_table *fresh, *waiting; /* waiting: for the end of a snapshot */
     size_t fresh_count;
 };
 
@@ -356,8 +366,8 @@ struct state_slot view_close(struct state_table *view);    /* frees the view, an
 struct packed *view_pack(const struct state_table *table); /* of an ordinary table; null: it is not a record */
 /* Replaces a table of the pack queue by `packed`, and frees it. Returns the item of a string key, or null. */
 struct state_item *view_replace(struct state_table *table, struct packed *packed);
-/* These are called when a table joins or leaves the tree. */
-void pack_queue_add(struct state_table *parent, struct state_table *table);
+/* These are called when a table has joined the tree under a parent, or leaves it. */
+void pack_queue_add(struct state_table *table);
 void pack_queue_remove(struct state_table *table);
 
 /* ---- msgpack's elements (encode.c) ---- */
@@ -423,7 +433,9 @@ struct undo_record {
     bool given : 1;            /* the table in `old` is back in the tree, or owned by another record */
     bool returned : 1;         /* PUT: of a table that an earlier record owned */
     bool unfit : 1;            /* PUT: the key's item does not fit the new value */
-    bool of_view : 1;          /* the table was a view until this change, so its `packed` is the old content */
+    bool of_view : 1;          /* the table was a view before this change, so its `packed` has the old content */
+    bool in_place : 1;         /* PUT: the change has overwritten a value in that `packed` */
+    uint16_t more;             /* PUT of a new integer key: so many keys after it were added next */
     uint32_t earlier;          /* the table's last_undo before this record */
     struct state_table *table; /* ROOT, SYSTEM_ROOT: the previous one */
     union {

@@ -58,15 +58,37 @@ void packed_free(struct packed *packed)
     if (packed) pool_free(packed, packed_size(packed));
 }
 
+/* Finds the field of a key. Returns the bytes of its value, or no bytes. */
+MP_INLINE struct slice find(const struct packed *packed, const struct state_key *key, struct state_field *field)
+{
+    struct packed_reader reader = packed_read(packed);
+    const uint8_t *at = reader.bytes.at;
+    for (; reader.object == key->is_string && packed_next(&reader, field); at = reader.bytes.at) {
+        if (reader.object ? !slice_equal(field->key.string, key->string) : reader.done != key->integer) continue;
+        if (reader.object) at = field->key.string.data + field->key.string.size;
+        return slice_of(at, (size_t)(reader.bytes.at - at));
+    }
+    return (struct slice){0};
+}
+
 struct state_value packed_get(const struct packed *packed, struct state_key key)
 {
     struct state_field field;
-    for (struct packed_reader reader = packed_read(packed); packed_next(&reader, &field);) {
-        if (field.key.is_string != key.is_string) break;
-        if (key.is_string ? slice_equal(field.key.string, key.string) : field.key.integer == key.integer)
-            return field.value;
-    }
-    return state_nil();
+    return find(packed, &key, &field).size > 0 ? field.value : state_nil();
+}
+
+bool packed_overwrite(struct packed *packed, const struct state_field *field, struct state_field *old)
+{
+    const enum state_type type = field->value.type;
+    if (type == STATE_NIL || type == STATE_STRING || type == STATE_TABLE) return false;
+    const struct slice place = find(packed, &field->key, old);
+    if (place.size == 0 || old->value.type == STATE_STRING) return false;
+    uint8_t bytes[HEAD_MAX];
+    struct buffer out = {.data = bytes, .capacity = sizeof bytes};
+    state_encode_value(field->value, &out);
+    if (out.size != place.size) return false;
+    memcpy(packed->bytes + (place.data - packed->bytes), bytes, out.size);
+    return true;
 }
 
 bool packed_read_value(struct mp_reader *bytes, struct state_value *value)

@@ -19,11 +19,16 @@ static bool has_plain_history(const struct state *state, const struct state_tabl
     }
 }
 
+/* Leaves the table's `packed` as it was before the transaction. */
 static void drop_history(struct state *state, const struct state_table *table)
 {
     for (uint32_t number = table->last_undo; number > 0;) {
         struct undo_record *record = &state->undo_log[number - 1];
         number = record->earlier;
+        if (record->in_place) {
+            struct state_field old = {record->key, slot_value(&record->old)}, undone;
+            packed_overwrite(table->packed, &old, &undone);
+        }
         slot_deinit(&record->old);
         item_free(record->item);
         if (record->kind == RECORD_PERMUTE) memory_free(record->from);
@@ -36,7 +41,7 @@ static void release_changed(struct state *state, struct state_table *table)
 {
     bool is_observed = state->observer && state->observer->exact;
     if (is_observed || table->object != state_is_object(table) || !has_plain_history(state, table)) return;
-    struct packed *packed = view_pack(table);
+    struct packed *packed = table->is_view ? packed_copy(table->packed) : view_pack(table);
     if (!packed) return;
     struct state_table *parent = (struct state_table *)table->parent;
     drop_history(state, table);
@@ -54,7 +59,7 @@ static void release_changed(struct state *state, struct state_table *table)
 
 void state_table_release(struct state_table *table)
 {
-    if (table->references > 0 || !table->pack_entry || !table->packed || table->last_undo == UNDO_PINNED) return;
+    if (table->references > 0 || !table->queued || !table->packed || table->last_undo == UNDO_PINNED) return;
     struct state *state = table->pack_queue->state;
     if (state->snapshot && snapshot_refers(state->snapshot, table)) return;
     if (table->last_undo > 0) {

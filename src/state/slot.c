@@ -106,7 +106,7 @@ bool item_fits(const struct state_item *item)
 {
     struct state_slot slot = item_slot(item);
     if (item->type == ITEM_PACKED) return item->value_size <= packed_size(slot.packed) + UNUSED_MAX;
-    if (slot.type == STATE_TABLE && slot.table->pack_entry) return true;
+    if (slot.type == STATE_TABLE && slot.table->queued) return true;
     size_t value_size = value_size_for(slot, item->is_string);
     return item->value_size >= value_size && item->value_size < value_size + POOL_STEP;
 }

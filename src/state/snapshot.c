@@ -8,7 +8,7 @@
  *
  * Tables are never copied. A table that is not yet written is kept when a transaction frees it (snapshot_keeps), and an
  * overlay refers to it. `passed` marks tables that it does not need: they joined the tree later, or are written.
- * A packed record is a value like a string. So is a view, which has not changed since it was packed.
+ * A packed record is a value like a string. So is a view, which is saved as a whole before it changes.
  *
  * When a list turns (array_turn), only the element that goes to the other end is saved. The other elements keep their
  * original keys for the snapshot: the overlay and `last` have original keys, and the table and its cursor current ones.

@@ -1,10 +1,11 @@
 /*
- * The tree and its transactions. Every change to an attached table goes through change(): subtract the old value's
+ * The tree and its transactions. Every change to an attached table takes the same steps: subtract the old value's
  * hash, change the table, add the new value's hash, and add a record to the undo log. A rollback undoes the records in
  * reverse order by the same steps. A record owns the value that its change replaced until the transaction ends.
  *
  * A record refers to a string key by the bytes in its item, which lives until the key is deleted, and then in the
- * undo log. It refers to an integer key by its number, because integer items move between tree and array.
+ * undo log, or by those in a view's packed record. It refers to an integer key by its number, because integer items
+ * move between tree and array.
  *
  * The record of a change that removes a table from the tree owns that table. Until the transaction ends the table can
  * be read and written as before, through the undo log but without affecting the hash. state_put may put it back
@@ -175,6 +176,24 @@ static void decide(struct state *state, struct state_table *table, bool object)
     undo_add(state, RECORD_DECIDE, table);
 }
 
+/* Lets the last record stand for a new key too, if the key follows those that the record has added. So appending to a
+ * list takes almost no room in the undo log. */
+static bool extend_last_record(struct state *state, const struct state_table *table, int64_t key)
+{
+    struct undo_record *last = state->undo_count > 0 ? &state->undo_log[state->undo_count - 1] : NULL;
+    if (!last || last->table != table || last->kind != RECORD_PUT || last->old.type != STATE_NIL) return false;
+    if (last->returned || last->key.is_string || last->more == UINT16_MAX) return false;
+    if (key == INT64_MIN || last->key.integer + last->more != key - 1) return false;
+    last->more++;
+    return true;
+}
+
+/* Returns the nth key of a PUT or a REMOVE, from 0 to `more`. */
+static struct state_key record_key(const struct undo_record *record, unsigned nth)
+{
+    return nth == 0 ? record->key : state_key_integer(record->key.integer + nth);
+}
+
 static void change(struct state *state, struct state_table *table, struct state_key key, struct state_value value)
 {
     size_t owner = value.type == STATE_TABLE && value.table->status == TABLE_DELETED ? value.table->owner : 0;
@@ -197,6 +216,7 @@ static void change(struct state *state, struct state_table *table, struct state_
     struct state_slot slot = slot_of(value);
     state->written += ITEM_BYTES + (key.is_string ? key.string.size : 0) + slot_bytes(&slot);
     put_attached(state, table, key, slot, &old, &item);
+    if (!owner && old.type == STATE_NIL && !key.is_string && extend_last_record(state, table, key.integer)) return;
     assert(owner <= state->undo_count);
     if (owner) state->undo_log[owner - 1].given = true;
     if (owner) value.table->last_undo = UNDO_PINNED;
@@ -208,14 +228,46 @@ static void change(struct state *state, struct state_table *table, struct state_
     own(state, &old);
 }
 
-/* Expands a view before a change, and returns whether the table was one. A snapshot saves the whole record, so that it
- * needs no pointer to the table. */
+/* Call this before a view changes. A snapshot saves the whole record, so that it needs no pointer to the table. */
+static void save_view(struct state *state, const struct state_table *view)
+{
+    if (view->status == TABLE_ATTACHED && state->snapshot)
+        snapshot_before(state->snapshot, (struct state_table *)view->parent, table_key(view));
+}
+
+/* Expands a view before a change, and returns whether the table was one. */
 static bool prepare_change(struct state *state, struct state_table *table)
 {
     if (!table->is_view) return false;
-    if (table->status == TABLE_ATTACHED && state->snapshot)
-        snapshot_before(state->snapshot, (struct state_table *)table->parent, table_key(table));
+    save_view(state, table);
     view_expand(table);
+    return true;
+}
+
+/* Works like packed_overwrite on a view in the tree, and updates the hash. */
+static bool overwrite(struct state *state, struct state_table *view, struct state_field field, struct state_field *old)
+{
+    if (!packed_overwrite(view->packed, &field, old)) return false;
+    const struct state_slot gone = slot_of(old->value), come = slot_of(field.value);
+    view->digest = digest_of_sums(view); /* rehash needs only the difference */
+    term_subtract(view, field.key, &gone);
+    term_add(view, field.key, &come);
+    rehash(state, view);
+    return true;
+}
+
+/* Changes a view without expanding it. Returns false if the value does not fit. */
+static bool change_in_place(struct state *state, struct state_table *view, struct state_field field)
+{
+    struct state_field old;
+    assert(state->open);
+    save_view(state, view);
+    if (!overwrite(state, view, field, &old)) return false;
+    state->written += ITEM_BYTES + (field.key.is_string ? field.key.string.size : 0);
+    struct undo_record *record = undo_add(state, RECORD_PUT, view);
+    record->of_view = record->in_place = true;
+    record->key = old.key;
+    record->old = slot_of(old.value);
     return true;
 }
 
@@ -228,6 +280,8 @@ bool state_put(struct state *state, struct state_table *table, struct state_key 
         assert((value.table->status == TABLE_LOOSE && value.table != table) || returns);
         if (!returns) fix_kind(value.table);
     }
+    const bool is_attached_view = table->is_view && table->status == TABLE_ATTACHED;
+    if (is_attached_view && change_in_place(state, table, (struct state_field){key, value})) return true;
     const bool was_view = prepare_change(state, table);
     if (table->status < TABLE_ATTACHED) {
         assert(!table->undecided);
@@ -403,15 +457,21 @@ const struct state_table *state_parent(const struct state_table *table, struct s
 
 /* ---- undoing changes ---- */
 
-static void undo_put(struct state *state, const struct undo_record *record)
+static void undo_put(struct state *state, const struct undo_record *record, struct state_key key)
 {
     struct state_slot put;
     struct state_item *item;
+    if (record->table->is_view) {
+        const bool fits = overwrite(state, record->table, (struct state_field){key, slot_value(&record->old)},
+                                    &(struct state_field){0});
+        assert(fits);
+        return;
+    }
     bool added = record->old.type == STATE_NIL;
     if (added)
-        item = remove_attached(state, record->table, record->key, &put);
+        item = remove_attached(state, record->table, key, &put);
     else
-        put_attached(state, record->table, record->key, record->old, &put, &item);
+        put_attached(state, record->table, key, record->old, &put, &item);
     if (!record->returned) slot_deinit(&put); /* otherwise an earlier record owns the value again */
     if (added) item_free(item);
 }
@@ -445,7 +505,9 @@ static void undo(struct state *state, struct undo_record *record)
     unlink_record(record);
     switch ((enum record_kind)record->kind) {
     case RECORD_NONE: break;
-    case RECORD_PUT: undo_put(state, record); break;
+    case RECORD_PUT:
+        for (unsigned i = record->more + 1u; i > 0; i--) undo_put(state, record, record_key(record, i - 1));
+        break;
     case RECORD_REMOVE: undo_remove(state, record); break;
     case RECORD_PERMUTE:
         reorder(state, record->table, record->from, (struct state_rotation){.count = record->count});
@@ -514,8 +576,10 @@ static void notify_observer(const struct state *state)
         const struct undo_record *record = &state->undo_log[i];
         const struct state_table *table = record->kind == RECORD_ROOT ? state->root : record->table;
         bool keyed = record->kind == RECORD_PUT || record->kind == RECORD_REMOVE;
-        if (table && table->status == TABLE_ATTACHED)
-            state->observer->wrote(state->observer->context, table, keyed ? &record->key : NULL);
+        for (unsigned nth = 0; table && table->status == TABLE_ATTACHED && nth <= record->more; nth++) {
+            const struct state_key key = record_key(record, nth);
+            state->observer->wrote(state->observer->context, table, keyed ? &key : NULL);
+        }
     }
 }
 

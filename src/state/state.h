@@ -56,9 +56,15 @@ struct state_key {
     };
 };
 
+/* The most used constructors assign field by field. For a literal that fills only a part of a union, gcc writes the
+ * fields to the stack and reads them back in wider pieces, which stalls the processor. */
 static inline struct state_key state_key_integer(int64_t integer)
 {
-    return (struct state_key){.is_string = false, .integer = integer};
+    struct state_key key;
+    key.is_string = false;
+    key.string.size = 0;
+    key.integer = integer;
+    return key;
 }
 static inline struct state_key state_key_string(struct slice string)
 {
@@ -82,7 +88,11 @@ static inline struct state_value state_boolean(bool boolean)
 }
 static inline struct state_value state_integer(int64_t integer)
 {
-    return (struct state_value){.type = STATE_INTEGER, .integer = integer};
+    struct state_value value;
+    value.type = STATE_INTEGER;
+    value.string.size = 0;
+    value.integer = integer;
+    return value;
 }
 static inline struct state_value state_float(double number)
 {
@@ -94,7 +104,11 @@ static inline struct state_value state_string(struct slice string)
 }
 static inline struct state_value state_of_table(struct state_table *table)
 {
-    return (struct state_value){.type = STATE_TABLE, .table = table};
+    struct state_value value;
+    value.type = STATE_TABLE;
+    value.string.size = 0;
+    value.table = table;
+    return value;
 }
 static inline int state_key_compare(struct state_key a, struct state_key b) /* below, at or above 0 */
 {

@@ -3,40 +3,26 @@
  *
  *   packed    bytes in a slot (packed.c). Nobody has a pointer to the record.
  *   a view    a table that holds those bytes. It replaces them in the slot when a caller asks for the value.
- *   expanded  an ordinary table. A view is expanded before its first change.
+ *   expanded  an ordinary table. A view is expanded before any change that packed_overwrite cannot make.
  *
- * Each table of the tree that may be a record is in the pack queue, with its parent and key. state_pack empties it.
- * release.c packs a single table earlier.
+ * Each table of the tree that may be a record is in the pack queue. state_pack empties it. release.c packs a
+ * single table earlier.
  */
 #include "state/internal.h"
 
 #define WAITING_PACKED 16 /* tables that waited for a snapshot and are packed in one call */
 
-struct pack_entry {
-    struct pack_entry *next, **link;
-    struct state_table *table, *parent;
-    struct state_item *item; /* the parent's item of a string key, or null if it is not known */
-    bool waiting;
-};
-
 /* ---- the pack queue ---- */
 
-static void enlist(struct pack_entry *entry, bool waiting)
+static void enlist(struct state_table *table, bool waiting)
 {
-    struct pack_queue *queue = entry->parent->pack_queue;
-    entry->waiting = waiting;
-    entry->link = waiting ? &queue->waiting : &queue->fresh;
-    entry->next = *entry->link;
-    if (entry->next) entry->next->link = &entry->next;
-    *entry->link = entry;
+    struct pack_queue *queue = table->pack_queue;
+    table->waiting = waiting;
+    table->queued = waiting ? &queue->waiting : &queue->fresh;
+    table->next_queued = *table->queued;
+    if (table->next_queued) table->next_queued->queued = &table->next_queued;
+    *table->queued = table;
     queue->fresh_count += !waiting;
-}
-
-static void delist(struct pack_entry *entry)
-{
-    *entry->link = entry->next;
-    if (entry->next) entry->next->link = entry->link;
-    entry->table->pack_queue->fresh_count -= !entry->waiting;
 }
 
 static bool may_be_record(const struct state_table *table)
@@ -45,21 +31,20 @@ static bool may_be_record(const struct state_table *table)
            table->texts <= 2 * PACKED_STRINGS_MAX;
 }
 
-void pack_queue_add(struct state_table *parent, struct state_table *table)
+void pack_queue_add(struct state_table *table)
 {
-    assert(!table->pack_entry && table->status == TABLE_ATTACHED);
-    if (!may_be_record(table)) return;
-    table->pack_entry = pool_alloc(sizeof *table->pack_entry);
-    *table->pack_entry = (struct pack_entry){.table = table, .parent = parent};
-    enlist(table->pack_entry, false);
+    assert(!table->queued && table->status == TABLE_ATTACHED);
+    table->item = NULL;
+    if (may_be_record(table)) enlist(table, false);
 }
 
 void pack_queue_remove(struct state_table *table)
 {
-    if (!table->pack_entry) return;
-    delist(table->pack_entry);
-    pool_free(table->pack_entry, sizeof *table->pack_entry);
-    table->pack_entry = NULL;
+    if (!table->queued) return;
+    *table->queued = table->next_queued;
+    if (table->next_queued) table->next_queued->queued = table->queued;
+    table->pack_queue->fresh_count -= !table->waiting;
+    table->queued = NULL;
 }
 
 /* ---- from bytes to a table ---- */
@@ -89,8 +74,8 @@ struct state_table *view_open(const struct state_table *of, struct state_key key
     if (snapshot && !snapshot_needs(snapshot, parent, key)) snapshot_joins(snapshot, view);
     if (view->status != TABLE_ATTACHED) return view;
     if (key.is_string) view->factor = key_factor(key, parent->depth);
-    pack_queue_add(parent, view);
-    if (key.is_string && view->pack_entry) view->pack_entry->item = item;
+    pack_queue_add(view);
+    if (key.is_string) view->item = item;
     return view;
 }
 
@@ -113,7 +98,7 @@ void view_expand(struct state_table *view)
 struct state_slot view_close(struct state_table *view)
 {
     struct state_slot slot = {.type = SLOT_PACKED, .packed = view->packed};
-    assert(view->is_view && view->references == 0 && !view->pack_entry && !view->overlay);
+    assert(view->is_view && view->references == 0 && !view->queued && !view->overlay);
     pool_free(view, sizeof *view);
     return slot;
 }
@@ -133,35 +118,35 @@ struct packed *view_pack(const struct state_table *table)
 }
 
 /* Returns the item that holds a table of the queue, or null in the array. */
-static struct state_item *item_of(const struct pack_entry *entry)
+static struct state_item *item_of(const struct state_table *table)
 {
-    struct state_item *item = entry->item;
-    struct state_slot there = item ? item_slot(item) : table_find(entry->parent, table_key(entry->table), &item);
-    assert(there.type == STATE_TABLE && there.table == entry->table);
+    struct state_item *item = table->item;
+    struct state_slot there = item ? item_slot(item) : table_find(table->parent, table_key(table), &item);
+    assert(there.type == STATE_TABLE && there.table == table);
     return item;
 }
 
 struct state_item *view_replace(struct state_table *table, struct packed *packed)
 {
-    const struct pack_entry entry = *table->pack_entry;
+    struct state_item *item = item_of(table);
+    struct state_table *parent = (struct state_table *)table->parent;
     const struct state_key key = table_key(table);
-    struct state_item *item = item_of(&entry);
     if (table->packed == packed) table->packed = NULL;
     table_free(table);
-    table_set(entry.parent, key, item, (struct state_slot){.type = SLOT_PACKED, .packed = packed});
+    table_set(parent, key, item, (struct state_slot){.type = SLOT_PACKED, .packed = packed});
     return key.is_string ? item : NULL;
 }
 
-static void pack(struct state *state, struct pack_entry *entry)
+static void pack(struct state *state, struct state_table *table)
 {
-    struct state_table *table = entry->table, *parent = entry->parent;
+    struct state_table *parent = (struct state_table *)table->parent;
     if (state->snapshot && snapshot_refers(state->snapshot, table)) {
-        delist(entry);
-        enlist(entry, true);
+        pack_queue_remove(table);
+        enlist(table, true);
         return;
     }
     struct packed *packed = table->references > 0 ? NULL : table->is_view ? table->packed : view_pack(table);
-    struct state_item *item = packed ? view_replace(table, packed) : item_of(entry);
+    struct state_item *item = packed ? view_replace(table, packed) : item_of(table);
     if (!packed) pack_queue_remove(table);
     if (!packed && table->references == 0) {
         packed_free(table->packed);

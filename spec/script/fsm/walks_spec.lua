@@ -192,19 +192,30 @@ describe("the process", function()
     local machine = require("script.fsm.support").machine(%q)
     local function peak() return 1024 * io.open "/proc/self/status":read "a":match "VmHWM:%%s*(%%d+)" end
     for i = 1, 100000, 500 do machine:apply({}, "fill", { i, i + 499 }) end
-    for _, body in ipairs { "local _ = r.n", "r.n = 0" } do
+    for _, text in ipairs { %q, %q } do
       local before = peak()
-      assert(machine:apply({}, "run", "for _, r in pairs(state.map) do " .. body .. " end") == "ok")
+      assert(machine:apply({}, "run", text) == "ok")
       print((peak() - before) // 100000)
     end]]
 
-  it("grows by nothing for a record that was read, and by its old value for one that was changed", function()
+  -- Returns by how many bytes for each of 100,000 records two commands raise the peak of memory.
+  local function growth(first, second)
     local path = os.tmpname()
     finally(function() os.remove(path) end)
-    assert(io.open(path, "w")):write(PROGRAM:format((APP:gsub("VERSION", 1)))):close()
+    assert(io.open(path, "w")):write(PROGRAM:format(APP:gsub("VERSION", 1), first, second)):close()
     local pipe <close> = io.popen(LEAN .. " lua5.4 " .. path)
-    local read, changed = pipe:read("n", "n")
+    return pipe:read("n", "n")
+  end
+  local function walk(body) return "for _, r in pairs(state.map) do " .. body .. " end" end
+
+  it("grows by nothing for a record that was read, and by its old value for one that was changed", function()
+    local read, changed = growth(walk "local _ = r.n", walk "r.n = 0")
     assert.is_true(read < 50, read)
     assert.is_true(changed < 250, changed)
+  end)
+
+  it("grows by no undo record for a number that was appended", function()
+    local _, appended = growth("state.new = {}", "for i = 1, 100000 do state.new[i] = i end")
+    assert.is_true(appended < 60, appended)
   end)
 end)

@@ -19,6 +19,13 @@ MP_INLINE bool mp_try_string(struct mp_reader *reader, struct slice *string)
     return true;
 }
 
+MP_INLINE bool mp_try_boolean(struct mp_reader *reader, bool *boolean)
+{
+    if (reader->at == reader->end || (*reader->at & 0xfe) != 0xc2) return false;
+    *boolean = *reader->at++ & 1;
+    return true;
+}
+
 MP_INLINE bool mp_try_integer(struct mp_reader *reader, int64_t *integer)
 {
     const uint8_t *at = reader->at;
@@ -28,6 +35,9 @@ MP_INLINE bool mp_try_integer(struct mp_reader *reader, int64_t *integer)
     } else if (reader->end - at >= 3 && at[0] == 0xcd) {
         *integer = at[1] << 8 | at[2];
         reader->at = at + 3;
+    } else if (reader->end - at >= 2 && at[0] == 0xcc) {
+        *integer = at[1];
+        reader->at = at + 2;
     } else if (at != reader->end && at[0] < 0x80) {
         *integer = at[0];
         reader->at = at + 1;

@@ -21,11 +21,11 @@
 #include "script/tree.h"
 
 #define ANCHORS_KEPT 64  /* After a command with more handles, the anchors are not kept for reuse. */
-#define SWEEP_MIN    512 /* Fewer handles are not worth a sweep. */
+#define SWEEP_MIN    128 /* Fewer handles are not worth a sweep. */
 
-static void push_new_anchors(lua_State *L)
+static void push_new_anchors(lua_State *L, uint32_t size)
 {
-    lua_newtable(L);
+    lua_createtable(L, (int)size, 0);
     lua_createtable(L, 0, 1);
     lua_pushliteral(L, "v");
     lua_setfield(L, -2, "__mode");
@@ -48,7 +48,7 @@ void fsm_handles_open(struct fsm *fsm)
     lua_pushboolean(L, false);
     lua_setfield(L, -2, "__metatable");
     fsm->handle_metatable = luaL_ref(L, LUA_REGISTRYINDEX);
-    push_new_anchors(L);
+    push_new_anchors(L, 0);
     fsm->handle_anchors = luaL_ref(L, LUA_REGISTRYINDEX);
 }
 
@@ -100,6 +100,20 @@ struct fsm_handle *fsm_keep_handle(struct fsm *fsm, struct state_table *table)
     return handle;
 }
 
+/* Replaces the anchors on top of the stack by a copy whose array has `size` slots. By itself Lua would keep them in
+ * the table's hash part, and resize that again and again, because the collector empties most slots. */
+static void resize_anchors(struct fsm *fsm, uint32_t size)
+{
+    lua_State *L = fsm->L;
+    push_new_anchors(L, size);
+    for (uint32_t number = 1; number <= fsm->handle_count; number++) {
+        lua_rawgeti(L, -2, number);
+        lua_rawseti(L, -2, number);
+    }
+    lua_copy(L, -1, -2);
+    lua_rawseti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
+}
+
 /* Ends the handles whose Lua values were collected. The anchors are on top of the stack. If few numbers become free,
  * their count may grow by a half before the next sweep, so that each new handle pays for a few looks. */
 static void sweep(struct fsm *fsm)
@@ -117,7 +131,9 @@ static void sweep(struct fsm *fsm)
         fsm->free_handle = number;
         ended++;
     }
-    fsm->sweep_at = fsm->handle_count + (ended < fsm->handle_count / 4 ? fsm->handle_count / 2 : 0);
+    const uint32_t sweep_at = fsm->handle_count + (ended < fsm->handle_count / 4 ? fsm->handle_count / 2 : 0);
+    if (sweep_at > fsm->sweep_at) resize_anchors(fsm, sweep_at);
+    fsm->sweep_at = sweep_at;
 }
 
 static void mark_as_handle(const struct fsm *fsm, int at, uint32_t number)
@@ -220,7 +236,7 @@ static void drop_anchor(const struct fsm *fsm, uint32_t number)
 
 static int drop_anchors(lua_State *L)
 {
-    push_new_anchors(L);
+    push_new_anchors(L, 0);
     lua_rawseti(L, LUA_REGISTRYINDEX, fsm_of(L)->handle_anchors);
     return 0;
 }

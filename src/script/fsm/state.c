@@ -187,32 +187,43 @@ struct walk {
     struct tree_range options; /* options.limit counts down */
 };
 
-static int walk_next(lua_State *L)
+/* Raises if the command that has made the iterator has ended. */
+static struct walk *running_walk(lua_State *L)
 {
-    struct walk *walk = lua_touserdata(L, lua_upvalueindex(1));
     fsm_table_of(L, lua_upvalueindex(2));
+    return lua_touserdata(L, lua_upvalueindex(1));
+}
+
+static int push_next(lua_State *L, struct walk *walk)
+{
     struct state_key key;
     struct state_value value;
     if (walk->options.limit <= 0 || !state_scan_next(&walk->cursor, &key, &value)) {
         lua_pushnil(L);
         return 1;
     }
-    if (walk->options.after && state_key_compare(key, *walk->options.after) == 0) return walk_next(L);
+    if (walk->options.after && state_key_compare(key, *walk->options.after) == 0) return push_next(L, walk);
     walk->options.limit--;
     tree_push_key(L, key);
     push_value(fsm_of(L), value);
     return 2;
 }
 
-/* The iterator of pairs. Its third upvalue is its last key. A call with other arguments is passed on to next. */
+static int walk_next(lua_State *L)
+{
+    return push_next(L, running_walk(L));
+}
+
+/* The iterator of pairs. A call with other arguments than its table and its last key is passed on to next. The last key
+ * is not kept in an upvalue, where each key would become old for the generational collector. */
 static int pairs_next(lua_State *L)
 {
-    lua_settop(L, 2);
-    bool goes_on = lua_rawequal(L, 1, lua_upvalueindex(2)) && lua_rawequal(L, 2, lua_upvalueindex(3));
-    if (!goes_on && !lua_isnil(L, 1)) return sandbox_next(L);
-    if (walk_next(L) == 1) return 1;
-    lua_copy(L, -2, lua_upvalueindex(3));
-    return 2;
+    struct walk *walk = running_walk(L);
+    struct state_key key;
+    bool is_last = walk->cursor.begun ? tree_to_key(L, 2, &key) && state_key_compare(key, walk->cursor.last) == 0
+                                      : lua_isnoneornil(L, 2);
+    bool goes_on = is_last && lua_rawequal(L, 1, lua_upvalueindex(2));
+    return goes_on || lua_isnoneornil(L, 1) ? push_next(L, walk) : sandbox_next(L);
 }
 
 /* Pushes an iterator. The stack has the handle, the options or nil, and the walk. */
