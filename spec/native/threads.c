@@ -247,6 +247,7 @@ static int counters(lua_State *L)
     set_u64(L, "trimmed", disk.store.trimmed);
     set_u64(L, "entries", disk.store.entries);
     set_u64(L, "inserted", disk.store.inserted);
+    set_u64(L, "entries_max", disk.entries_max);
     set_u64(L, "blobs", blob_count());
     return 1;
 }

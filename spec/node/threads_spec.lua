@@ -442,6 +442,19 @@ describe("appends to the journal", function()
     assert.are.same({ what = "read", code = "ok", count = last, chain = chain }, reports[#reports])
   end))
 
+  it("are gathered into commits of at most 4 MiB, except for a single larger write", with_threads(function(t)
+    local function wait_for_report(sequence)
+      repeat
+        local reports = collect(t, 1)
+      until ok(reports[#reports]).sequence == sequence
+    end
+    for _ = 1, 15 do t:append(1, 1 << 20) end
+    wait_for_report((t:append(1, 1 << 20)))
+    assert.is_true(t:counters().entries_max <= 4)
+    wait_for_report((t:append(5, 1 << 20)))
+    assert.are.equal(5, t:counters().entries_max)
+  end))
+
   it("go on through many segments while the thread prepares, moves and reads", with_threads(function(t)
     local last, chain
     for i = 1, 400 do

@@ -10,6 +10,9 @@
 
 /* How often the watermark is synced, the files are checked, and maintenance is retried after a full disk. */
 #define CHECK_INTERVAL_NS UINT64_C(500000000)
+/* The most bytes of payloads that one commit gathers. A larger commit is no cheaper per byte, and may not fit in the
+ * journal: SQLite would write it twice. */
+#define GROUP_BYTES (4u << 20)
 
 enum job_kind { JOB_PERSIST, JOB_BOOTSTRAP, JOB_READ, JOB_TASK, JOB_MAINTAIN /* a result, never a job */ };
 
@@ -20,6 +23,7 @@ struct job {
     uint64_t epoch;  /* how many refusals were collected before the job was submitted */
     uint64_t number; /* PERSIST: the sequence, in a result; BOOTSTRAP: the cluster; READ: the token */
     struct raft_persist persist;
+    size_t payload_bytes;        /* PERSIST */
     struct buffer configuration; /* BOOTSTRAP */
     raft_index first, last;      /* READ */
     size_t max_bytes;
@@ -83,7 +87,9 @@ static void submit(struct log_thread *thread, const struct job *given)
 
 void log_thread_persist(struct log_thread *thread, const struct raft_persist *persist)
 {
-    submit(thread, &(struct job){.kind = JOB_PERSIST, .persist = *persist});
+    size_t bytes = 0;
+    for (size_t i = 0; i < persist->entry_count; i++) bytes += persist->entries[i].payload.bytes.size;
+    submit(thread, &(struct job){.kind = JOB_PERSIST, .persist = *persist, .payload_bytes = bytes});
 }
 
 void log_thread_bootstrap(struct log_thread *thread, struct slice configuration, uint64_t cluster)
@@ -199,7 +205,8 @@ static void maintain(struct log_thread *thread)
     if (result.code != ERROR_OK) complete(thread, &result);
 }
 
-/* Waits for jobs, and moves them to `taken`. Takes none if maintenance is due. false: the thread is to end. */
+/* Waits for jobs, and moves them to `taken`, up to GROUP_BYTES. Takes none if maintenance is due. false: the thread is
+ * to end. */
 static bool take_queue(struct log_thread *thread, struct jobs *taken)
 {
     uv_mutex_lock(&thread->mutex);
@@ -209,7 +216,13 @@ static bool take_queue(struct log_thread *thread, struct jobs *taken)
             break;
         if (uv_cond_timedwait(&thread->work, &thread->mutex, thread->next_check_ns - now_ns) != 0) break;
     }
-    STAILQ_CONCAT(taken, &thread->queue);
+    size_t bytes = 0;
+    for (struct job *job; (job = STAILQ_FIRST(&thread->queue)) != NULL;) {
+        bytes += job->payload_bytes;
+        if (bytes > GROUP_BYTES && !STAILQ_EMPTY(taken)) break;
+        STAILQ_REMOVE_HEAD(&thread->queue, link);
+        STAILQ_INSERT_TAIL(taken, job, link);
+    }
     thread->counters.batches += !STAILQ_EMPTY(taken);
     bool goes_on = !STAILQ_EMPTY(taken) || !thread->stopping;
     uv_mutex_unlock(&thread->mutex);

@@ -1,7 +1,7 @@
 /*
  * The thread that owns the synchronous store. The event loop submits jobs in order and never waits. The thread takes
- * the whole queue at once and commits all its writes together, which gives group commit without timers. Results are
- * kept until the loop collects them, with one wake-up for many.
+ * the whole queue at once, up to 4 MiB, and commits those writes together, which gives group commit without timers.
+ * Results are kept until the loop collects them, with one wake-up for many.
  *
  * While the queue is empty, the thread deletes the entries that snapshots have made obsolete, in small slices, so that
  * a new write waits for one slice at most. Twice a second it syncs the watermark and checks that its files still exist.
