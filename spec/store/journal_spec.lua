@@ -62,6 +62,19 @@ describe("the journal", function()
     s:close()
   end)
 
+  it("prepares its next file at the pace of the appends, and in time", function()
+    local disk, s, state = filled(1, { 300 }, { segment_bytes = 256 * 1024, journal_after_bytes = 1 })
+    local _, before = files_of(disk)
+    for _ = 1, 300 do
+      append(s, state, { 300 })
+      local _, bytes = files_of(disk)
+      assert.is_true(bytes - before <= 16 * 512)
+      before = bytes
+    end
+    assert.are.same({ 8, 1 }, { (files_of(disk)), s:counters().inserted })
+    s:close()
+  end)
+
   it("takes a batch with one sync, in sectors of its own, and in these bytes", function()
     local disk, s, state = filled(2, { 10 })
     local before, _, _, syncs = disk:image(), disk:counts()
@@ -276,6 +289,22 @@ describe("a journal on a real disk", function()
       cluster.write_file(folder .. "/journal-0", cluster.read_file(folder .. "/journal-0"):sub(1, 30000))
       s = open_in(folder)
       for _ = 1, 2 do append(s, state, { 20000 }) end
+      s:close()
+    end)
+  end)
+
+  it("writes large batches once, without zeros before them", function()
+    local function written() return tonumber(cluster.read_file("/proc/self/io"):match "wchar: (%d+)") end
+    cluster.in_folder(function(folder)
+      local options = { folder = folder, id = "n1", incarnation = 1, segment_bytes = 1 << 20, journal_after_bytes = 1 }
+      local s, state = assert(store.open(options)), support.uninitialized()
+      append(s, state, { 200000 })
+      local before = written()
+      for _ = 1, 20 do append(s, state, { 200000 }) end
+      assert.is_true(written() - before < 21 * 200000)
+      s:close()
+      s = assert(store.open(options))
+      support.assert_one_of(s, "again", state)
       s:close()
     end)
   end)

@@ -138,7 +138,17 @@ enum error_code journal_file_adopt(struct store *store, uint32_t slot, uint32_t 
     return code;
 }
 
-/* Zeros are really written: a write into space that is merely reserved must sync the file system's metadata too. */
+/* Reserved space reads as zeros. If none can be reserved, the caller writes zeros, and so notices a full disk. */
+static enum error_code reserve(struct journal_slot *slot, struct journal_file *file, uint32_t size, struct error *error)
+{
+    if (fallocate(file->descriptor, 0, slot->size, size - slot->size) != 0) return ERROR_OK;
+    if (fsync(file->descriptor) != 0) return journal_file_error(slot->name, "cannot be synced", errno, error);
+    slot->size = size;
+    return ERROR_OK;
+}
+
+/* For small batches zeros are really written: the first write into reserved space must sync the file system's metadata
+ * too, which takes as long again as writing a small batch. */
 enum error_code journal_file_grow(struct store *store, uint32_t number, uint32_t size, struct error *error)
 {
     static _Alignas(JOURNAL_ALIGNMENT) uint8_t zeros[ZEROS_SIZE]; /* never written, so it takes no memory */
@@ -150,6 +160,7 @@ enum error_code journal_file_grow(struct store *store, uint32_t number, uint32_t
         if (!store_sync_parent(slot->name))
             code = error_set(error, ERROR_IO, "%s: its folder cannot be synced: %s", slot->name, strerror(errno));
     }
+    if (!code && store->journal.reserves) code = reserve(slot, &file, size, error);
     while (!code && slot->size < size) {
         uint32_t part = size - slot->size < ZEROS_SIZE ? size - slot->size : ZEROS_SIZE;
         code = write_all(store, &file, slot->size, slice_of(zeros, part), error);

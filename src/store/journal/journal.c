@@ -10,12 +10,14 @@
 #include <sys/statvfs.h>
 
 #define SMALLEST_PART    64  /* 256 KiB: the first segment */
-#define STEP_PART        16  /* 1 MiB: prepared at a time */
-#define GENTLE_PART      512 /* 32 KiB: prepared at a time under light load */
-#define MOVE_PART        128 /* 128 KiB of entries: moved at a time */
+#define STEP_PART        256 /* 64 KiB: the least that is prepared at a time */
+#define MOVE_PART        512 /* 32 KiB of entries: moved at a time */
 #define STOP_PART        4   /* 4 MiB of entries: a journal up to this is emptied at a clean stop */
 #define SLACK_TIMES      4   /* 64 MiB: closed segments may take this, and twice the bytes of their entries */
 #define FREE_SPACE_TIMES 16  /* 256 MiB: the journal leaves this free, and the size of the snapshot */
+
+#define STEP_BATCHES      16           /* the zeros for so many batches are written at a time */
+#define LARGE_BATCH_BYTES (128u << 10) /* from this size on, a batch's zeros cost more than a sync of metadata */
 
 void journal_init(struct journal *journal, const struct store_options *options)
 {
@@ -105,7 +107,7 @@ static uint32_t bounded(const struct journal *journal, uint64_t bytes, uint32_t 
 }
 
 /* Segments double as long as they fill before a snapshot reaches them. An append waits for the device while a piece
- * of the next file is prepared. So the pieces are small under light load, although small pieces cost more in total. */
+ * of the next file is prepared. So small batches get small pieces, although those cost more in total. */
 static void plan(struct journal *journal, uint64_t size)
 {
     const struct journal_writer *writer = &journal->writer;
@@ -114,8 +116,8 @@ static void plan(struct journal *journal, uint64_t size)
     uint64_t wanted = journal->wanted;
     if (writer->file.file.name && journal_open_segment(journal)->first == writer->first) wanted *= 2;
     journal->wanted = bounded(journal, wanted > 4 * size ? wanted : 4 * size, SMALLEST_PART);
-    const struct journal_segment *full = journal_open_segment(journal);
-    journal->step = bounded(journal, 4 * size, full && full->bytes < full->size / 8 ? GENTLE_PART : STEP_PART);
+    journal->step = bounded(journal, STEP_BATCHES * size, STEP_PART);
+    journal->reserves = journal->system && size >= LARGE_BATCH_BYTES;
 }
 
 enum error_code journal_advance(struct store *store, uint64_t size, struct error *error)
@@ -146,11 +148,18 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
     return ERROR_OK;
 }
 
+/* The spare gets its zeros while the open segment fills, so that the pieces are spread over the appends. The spare is
+ * complete when three quarters of that segment are full. */
 static bool lacks_spare(const struct journal *journal)
 {
     if (journal->wanted == 0) return false;
+    uint64_t due = journal->wanted;
+    if (journal->map.open && !journal->reserves) {
+        const struct journal_segment *open = &journal->map.segments[journal->map.count - 1];
+        if (open->end < open->size / 4 * 3) due = due * open->end / (open->size / 4 * 3);
+    }
     uint32_t slot = spare_slot(journal);
-    return slot < JOURNAL_SLOTS && journal->slots[slot].size < journal->wanted;
+    return slot < JOURNAL_SLOTS && journal->slots[slot].size < bounded(journal, due, SMALLEST_PART);
 }
 
 enum error_code journal_free_space(struct store *store, struct error *error)
@@ -182,8 +191,10 @@ static enum error_code prepare(struct store *store, struct error *error)
 {
     struct journal *journal = &store->journal;
     struct error failure;
-    uint32_t slot = spare_slot(journal), size = journal->slots[slot].size + journal->step;
-    enum error_code code = journal_file_grow(store, slot, size < journal->wanted ? size : journal->wanted, &failure);
+    uint32_t slot = spare_slot(journal);
+    uint32_t size = bounded(journal, journal->slots[slot].size + journal->step, SMALLEST_PART);
+    if (size > journal->wanted || journal->reserves) size = journal->wanted;
+    enum error_code code = journal_file_grow(store, slot, size, &failure);
     if (code == ERROR_DISK_FULL) code = journal_free_space(store, &failure);
     return code ? store_fail(store, &failure, error) : ERROR_OK;
 }

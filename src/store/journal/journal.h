@@ -54,7 +54,7 @@ struct journal_seek_point {
 struct journal_slot {
     const char *name; /* made on first use, like the seek points */
     struct journal_seek_point *seek_points;
-    uint32_t size; /* written and synced; 0: there is no file */
+    uint32_t size; /* written or reserved, and synced; 0: there is no file */
     struct store_file_number number;
 };
 
@@ -82,6 +82,7 @@ struct journal {
     uint64_t demand;               /* bytes of batches since the open, or since the disk was full */
     uint32_t wanted;               /* the next segment's size; 0: none is prepared */
     uint32_t step;                 /* bytes to prepare at a time */
+    bool reserves;                 /* batches are large: space for them is reserved, and not filled with zeros */
     struct journal_batch dropped;  /* found at open, torn or damaged; size 0: none */
     struct journal_batch unsealed; /* found at open, and perhaps not synced; size 0: none */
     struct {
