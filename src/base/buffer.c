@@ -9,7 +9,6 @@
 #include <assert.h>
 #include <stdarg.h>
 #include <stdio.h>
-#include <strings.h>
 
 #define CAPACITY_MIN 64
 
@@ -23,11 +22,6 @@ int slice_compare(struct slice a, struct slice b)
     int order = common ? memcmp(a.data, b.data, common) : 0;
     if (order) return order < 0 ? -1 : 1;
     return (a.size > b.size) - (a.size < b.size);
-}
-
-bool slice_is_word(struct slice text, const char *word)
-{
-    return text.size == strlen(word) && strncasecmp((const char *)text.data, word, text.size) == 0;
 }
 
 bool slice_is_listed(struct slice word, const char *list)
@@ -96,9 +90,14 @@ void buffer_append(struct buffer *buffer, const void *data, size_t size)
     memcpy(end, data, size);
 }
 
-void buffer_append_text(struct buffer *buffer, const char *text)
+void buffer_append_integer(struct buffer *buffer, int64_t number)
 {
-    buffer_append(buffer, text, strlen(text));
+    char text[20], *end = text + sizeof text, *at = end;
+    uint64_t rest = number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
+    do *--at = (char)('0' + rest % 10);
+    while ((rest /= 10) > 0);
+    if (number < 0) *--at = '-';
+    buffer_append(buffer, at, (size_t)(end - at));
 }
 
 void buffer_append_format(struct buffer *buffer, const char *format, ...)

@@ -9,6 +9,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>
+#include <strings.h>
 
 /* For the few functions that run many times per request: inlines all that they call within their file. */
 #define INLINE_CALLS __attribute__((flatten))
@@ -31,6 +32,10 @@ static inline bool slice_equal(struct slice a, struct slice b)
 {
     return a.size == b.size && (a.size == 0 || memcmp(a.data, b.data, a.size) == 0);
 }
+static inline bool slice_is_word(struct slice text, const char *word) /* equal without regard to case? */
+{
+    return text.size == strlen(word) && strncasecmp((const char *)text.data, word, text.size) == 0;
+}
 /* Copies the bytes to `out` as a C string. Returns false and leaves `out` alone if they do not fit or contain a zero.
  */
 static inline bool slice_to_text(struct slice text, char *out, size_t size)
@@ -41,7 +46,6 @@ static inline bool slice_to_text(struct slice text, char *out, size_t size)
     return true;
 }
 int slice_compare(struct slice a, struct slice b);         /* bytewise; a prefix comes first */
-bool slice_is_word(struct slice text, const char *word);   /* equal without regard to case? */
 bool slice_is_listed(struct slice word, const char *list); /* is it in a list like "GET, HEAD"? */
 /* Returns the part of *text before the first separator, or all of it, and advances *text past that separator. */
 struct slice slice_split(struct slice *text, char separator);
@@ -58,12 +62,16 @@ struct buffer {
 void buffer_deinit(struct buffer *buffer);               /* frees; the buffer is empty again */
 void buffer_reserve(struct buffer *buffer, size_t more); /* ensures capacity for `more` bytes after size */
 void buffer_append(struct buffer *buffer, const void *data, size_t size);
-void buffer_append_text(struct buffer *buffer, const char *text);
+void buffer_append_integer(struct buffer *buffer, int64_t number); /* in decimal */
 void buffer_append_format(struct buffer *buffer, const char *format, ...) __attribute__((format(printf, 2, 3)));
 void buffer_consume(struct buffer *buffer, size_t size); /* removes the first `size` bytes */
 static inline void buffer_append_slice(struct buffer *buffer, struct slice slice)
 {
     buffer_append(buffer, slice.data, slice.size);
+}
+static inline void buffer_append_text(struct buffer *buffer, const char *text)
+{
+    buffer_append(buffer, text, strlen(text));
 }
 static inline void buffer_append_byte(struct buffer *buffer, uint8_t byte)
 {

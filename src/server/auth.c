@@ -3,6 +3,7 @@
 
 #include "server/internal.h"
 
+#include <ctype.h>
 #include <strings.h>
 
 #define GRACE_MS 5000 /* how long running requests and other nodes may continue without a valid secret */
@@ -229,7 +230,7 @@ static bool is_own_host(const struct server *server, struct slice host)
     const struct server_options *options = &server->options;
     const char *own[] = {"localhost", options->address, options->advertise, options->http};
     bool number = host.size > 0;
-    for (size_t i = 0; i < host.size; i++) number = number && strchr("0123456789.", host.data[i]) != NULL;
+    for (size_t i = 0; i < host.size; i++) number = number && (isdigit(host.data[i]) || host.data[i] == '.');
     if (number || (host.size > 0 && host.data[0] == '[')) return true;
     for (size_t i = 0; i < sizeof own / sizeof *own; i++) {
         if (own[i] != NULL && same_text(host, host_of(slice_text(own[i])))) return true;

@@ -83,6 +83,17 @@ describe("JSON", function()
     end
   end)
 
+  it("finds a character to escape at every position of a string, and escapes no other", function()
+    for raw, escape in pairs { ['"'] = '\\"', ["\\"] = "\\\\", ["\0"] = "\\u0000", ["\31"] = "\\u001f" } do
+      for _, plain in ipairs { " ", "!", "#", "[", "]", "\127", "é" } do
+        for before = 0, 17 do
+          local left, right = plain:rep(before), plain:rep(17 - before)
+          assert.equal('"' .. left .. escape .. right .. '"', json_of(left .. raw .. right))
+        end
+      end
+    end
+  end)
+
   it("carries NaN and the infinities both ways", function()
     local text = '[{"$float":"nan"},{"$float":"inf"},{"$float":"-inf"}]'
     assert.equal(text, json_of { 0 / 0, 1 / 0, -1 / 0 })
@@ -166,6 +177,19 @@ describe("JSON", function()
     assert.truthy(refused("\n" .. ('{"a":'):rep(100000)):find("line 2 column 121: nested too deep", 1, true))
     assert.equal('"[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[["', again '"[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[["')
     assert.truthy(refused("[" .. ("[],"):rep(300000) .. "1]"):find("too many arrays", 1, true))
+  end)
+
+  it("counts the brackets after a string that ends in backslashes, and none after an escaped quote", function()
+    local brackets = ("["):rep(30)
+    for count = 0, 5 do
+      local text = '["' .. ("\\"):rep(count) .. '",' .. brackets .. '"]'
+      if count % 2 == 1 then
+        assert.equal(text, again(text))
+      else
+        assert.truthy(refused(text):find("nested too deep", 1, true))
+      end
+    end
+    assert.falsy(refused('["' .. brackets):find("nested too deep", 1, true))
   end)
 
   it("is not written from bytes that are not a value", function()

@@ -105,9 +105,13 @@ bool session_body_read(struct slice body, enum session_action *action, uint64_t 
 
 bool http_header_is_valid(const struct http_header *header)
 {
+    static const bool delimiters[0x7f] = {
+        ['"'] = true, ['('] = true,  [')'] = true, [','] = true, ['/'] = true, [':'] = true,
+        [';'] = true, ['<'] = true,  ['='] = true, ['>'] = true, ['?'] = true, ['@'] = true,
+        ['['] = true, ['\\'] = true, [']'] = true, ['{'] = true, ['}'] = true};
     for (size_t i = 0; i < header->name.size; i++) {
         uint8_t byte = header->name.data[i];
-        if (byte <= ' ' || byte >= 0x7f || strchr("\"(),/:;<=>?@[\\]{}", byte)) return false;
+        if (byte <= ' ' || byte >= 0x7f || delimiters[byte]) return false;
     }
     for (size_t i = 0; i < header->value.size; i++) {
         uint8_t byte = header->value.data[i];
@@ -119,10 +123,11 @@ bool http_header_is_valid(const struct http_header *header)
 enum error_code http_single_header(const struct http_request *request, const char *name, struct slice *value,
                                    struct error *error)
 {
+    struct slice wanted = slice_text(name);
     bool found = false;
     *value = slice_of(NULL, 0);
     for (size_t i = 0; i < request->header_count; i++) {
-        if (!slice_equal(request->headers[i].name, slice_text(name))) continue;
+        if (!slice_equal(request->headers[i].name, wanted)) continue;
         if (found) return error_set(error, ERROR_BAD_REQUEST, "the header %s appears twice", name);
         found = true;
         *value = request->headers[i].value;
@@ -140,7 +145,9 @@ enum error_code http_check_charset(struct slice content_type, struct error *erro
     static const char parameter[] = "charset=";
     const char *text = (const char *)content_type.data;
     size_t size = sizeof parameter - 1, at = 0;
-    while (at + size <= content_type.size && strncasecmp(text + at, parameter, size) != 0) at++;
+    while (at + size <= content_type.size &&
+           (text[at + size - 1] != '=' || strncasecmp(text + at, parameter, size) != 0))
+        at++;
     if (at + size > content_type.size) return ERROR_OK;
     at += size;
     if (at < content_type.size && text[at] == '"') at++;

@@ -22,18 +22,28 @@ static bool print_value(struct mp_reader *reader, struct buffer *out, int depth)
 
 /* ---- text to jansson's tree ---- */
 
+/* Returns the position of the quote that ends the string which begins at `start`, or the size of the text. A quote
+ * after an odd number of backslashes is escaped. */
+static size_t string_end(struct slice json, size_t start)
+{
+    for (size_t at = start;;) {
+        const uint8_t *quote = memchr(json.data + at + 1, '"', json.size - at - 1);
+        if (quote == NULL) return json.size;
+        at = (size_t)(quote - json.data);
+        size_t backslashes = 0;
+        while (json.data[at - backslashes - 1] == '\\') backslashes++;
+        if (backslashes % 2 == 0) return at;
+    }
+}
+
 /* Makes 10000000000000000000 "10000000000000000e3 ": 17 digits are enough for any float, and with the exponent never
  * longer than the integer, so that everything else keeps its line and column. Numbers that begin with 0 are left for
  * jansson to refuse. */
 static void shorten_integers(uint8_t *json, size_t size)
 {
-    bool in_string = false;
     for (size_t i = 0; i < size; i++) {
-        if (in_string && json[i] == '\\')
-            i++;
-        else if (json[i] == '"')
-            in_string = !in_string;
-        if (in_string || json[i] < '0' || json[i] > '9') continue;
+        if (json[i] == '"') i = string_end(slice_of(json, size), i);
+        if (i == size || json[i] < '0' || json[i] > '9') continue;
         char *number = (char *)json + i, text[40];
         size_t digits = strspn(number, "0123456789"), all = strspn(number, "0123456789+-.eE");
         bool negative = i > 0 && json[i - 1] == '-';
@@ -73,14 +83,10 @@ static enum error_code check_shape(struct slice json, struct error *error)
     unsigned line = 1, containers = 0;
     size_t line_at = 0;
     int depth = 0;
-    bool in_string = false;
     for (size_t i = 0; i < json.size; i++) {
         uint8_t byte = json.data[i];
-        if (in_string) {
-            if (byte == '\\') i++;
-            if (byte == '"') in_string = false;
-        } else if (byte == '"') {
-            in_string = true;
+        if (byte == '"') {
+            i = string_end(json, i);
         } else if (byte == '\n') {
             line++;
             line_at = i + 1;
@@ -103,16 +109,10 @@ struct json_cost json_decoding_cost(struct slice json)
     /* What jansson allocates for a value, for the key of an object, and for an empty array or object. */
     static const uint8_t costs[256] = {[','] = 48, [':'] = 128, ['['] = 128, ['{'] = 240};
     struct json_cost cost = {.values = 1};
-    bool in_string = false;
     for (size_t i = 0; i < json.size; i++) {
-        if (json.data[i] == '"') {
-            in_string = !in_string;
-        } else if (in_string) {
-            i += json.data[i] == '\\';
-        } else {
-            cost.bytes += costs[json.data[i]];
-            cost.values += costs[json.data[i]] > 0;
-        }
+        cost.bytes += costs[json.data[i]];
+        cost.values += costs[json.data[i]] > 0;
+        if (json.data[i] == '"') i = string_end(json, i);
     }
     return cost;
 }
@@ -179,7 +179,7 @@ static int compare_members(const void *a, const void *b)
 
 static enum error_code pack_object(json_t *json, bool nulls, struct buffer *out, struct error *error)
 {
-    struct member *members = memory_zero(json_object_size(json), sizeof *members);
+    struct member *members = memory_resize(NULL, json_object_size(json), sizeof *members);
     size_t count = 0;
     const char *key;
     json_t *value;
@@ -247,15 +247,28 @@ static enum error_code pack_value(json_t *json, bool nulls, struct buffer *out, 
 
 /* ---- msgpack to text ---- */
 
+/* Returns the position of the first byte from `at` on that needs an escape, or the size. Eight bytes are tested at a
+ * time: subtracting n from each sets a high bit that was clear only if some byte is below n. */
+static size_t next_escape(struct slice text, size_t at)
+{
+    const uint64_t each = UINT64_C(0x0101010101010101);
+    for (; text.size - at >= 8; at += 8) {
+        uint64_t word = get_u64(text.data + at);
+        uint64_t below = (word - each * ' ') | ((word ^ each * '"') - each) | ((word ^ each * '\\') - each);
+        if (below & ~word & each * 0x80) break;
+    }
+    while (at < text.size && text.data[at] >= ' ' && text.data[at] != '"' && text.data[at] != '\\') at++;
+    return at;
+}
+
 /* Appends a quoted string. Runs of characters that need no escape are copied at once. */
 static void append_string(struct buffer *out, struct slice text)
 {
     static const char short_escapes[] = "btn\0fr"; /* for 8 ... 13; 11 has none */
     size_t plain = 0;
     buffer_append_byte(out, '"');
-    for (size_t i = 0; i < text.size; i++) {
+    for (size_t i; (i = next_escape(text, plain)) < text.size;) {
         uint8_t byte = text.data[i];
-        if (byte >= 0x20 && byte != '"' && byte != '\\') continue;
         if (i > plain) buffer_append(out, text.data + plain, i - plain);
         plain = i + 1;
         char letter = byte >= 0x20 ? (char)byte : byte >= 8 && byte <= 13 ? short_escapes[byte - 8] : '\0';
@@ -280,16 +293,6 @@ static void append_bytes(struct buffer *out, const char *before, struct slice by
     buffer_append_text(out, before);
     base64_encode(bytes, out);
     buffer_append_text(out, after);
-}
-
-static void append_integer(struct buffer *out, int64_t number)
-{
-    char text[20], *end = text + sizeof text, *digits = end;
-    uint64_t rest = number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
-    do *--digits = (char)('0' + rest % 10);
-    while ((rest /= 10) > 0);
-    if (number < 0) buffer_append_byte(out, '-');
-    buffer_append(out, digits, (size_t)(end - digits));
 }
 
 static bool print_key(struct mp_reader *reader, struct buffer *out)
@@ -343,7 +346,7 @@ static bool print_value(struct mp_reader *reader, struct buffer *out, int depth)
     switch (item.type) {
     case MP_NIL: buffer_append_text(out, "null"); return true;
     case MP_BOOLEAN: buffer_append_text(out, item.boolean ? "true" : "false"); return true;
-    case MP_INTEGER: append_integer(out, item.integer); return true;
+    case MP_INTEGER: buffer_append_integer(out, item.integer); return true;
     case MP_UNSIGNED: buffer_append_format(out, "%" PRIu64, item.unsigned_integer); return true;
     case MP_FLOAT: append_number(out, item.number); return true;
     case MP_STRING:
@@ -372,6 +375,7 @@ enum error_code json_from_value(struct slice value, struct buffer *out, struct e
 {
     struct mp_reader reader = mp_reader_of(value);
     size_t size_before = out->size;
+    buffer_reserve(out, value.size); /* The text is rarely shorter. */
     if (print_value(&reader, out, 0) && mp_at_end(&reader)) return ERROR_OK;
     out->size = size_before;
     return error_set(error, ERROR_BAD_REQUEST, "these bytes are not one msgpack value");

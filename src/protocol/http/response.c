@@ -33,7 +33,11 @@ void http_write_error(struct buffer *out, enum error_code code, int status, cons
 static void write_status(struct buffer *out, int status)
 {
     const char *reason = http_status_str((enum http_status)status);
-    buffer_append_format(out, "HTTP/1.1 %d %s\r\n", status, strcmp(reason, "<unknown>") != 0 ? reason : "");
+    buffer_append_text(out, "HTTP/1.1 ");
+    buffer_append_integer(out, status);
+    buffer_append_byte(out, ' ');
+    if (strcmp(reason, "<unknown>") != 0) buffer_append_text(out, reason);
+    buffer_append_text(out, "\r\n");
 }
 
 /* Guesses the content type of a body that has none: HTML, plain text, or binary. */
@@ -81,8 +85,9 @@ static void write_headers(struct buffer *out, const struct http_response *respon
     }
     http_write_origin(out, response->origin);
     if (has_type) return;
-    const char *type = response->kind == HTTP_BODY_VALUE ? "application/json" : type_of(response->body);
-    buffer_append_format(out, "content-type: %s\r\n", type);
+    buffer_append_text(out, "content-type: ");
+    buffer_append_text(out, response->kind == HTTP_BODY_VALUE ? "application/json" : type_of(response->body));
+    buffer_append_text(out, "\r\n");
 }
 
 /* These statuses never have a body (RFC 9110, section 6.4.1). */
@@ -97,7 +102,11 @@ bool http_write_head(struct buffer *out, const struct http_response *response, s
     write_status(out, response->status);
     write_headers(out, response);
     if (!keep_alive) buffer_append_text(out, "connection: close\r\n");
-    if (may_have_body(response->status)) buffer_append_format(out, "content-length: %zu\r\n", body_bytes);
+    if (may_have_body(response->status)) {
+        buffer_append_text(out, "content-length: ");
+        buffer_append_integer(out, (int64_t)body_bytes);
+        buffer_append_text(out, "\r\n");
+    }
     buffer_append_text(out, "\r\n");
     return !head_only && may_have_body(response->status);
 }
