@@ -86,6 +86,23 @@ describe("the node's address", function()
     end)
   end)
 
+  it("frees the part of a frame that has arrived when its connection ends", function()
+    alone({}, function(c, node)
+      local function blobs()
+        return tonumber(assert(c:http("n1", "GET", "/metrics")).body:match "\nmoonclave_blobs%S* (%d+)")
+      end
+      local before, sockets = blobs(), {}
+      for i = 1, 10 do
+        sockets[i] = uv.new_tcp()
+        assert.is_nil(cluster.await(function(resume) sockets[i]:connect("127.0.0.1", node.port, resume) end))
+        sockets[i]:write("MCN1" .. ("<I4BBI2I8"):pack(100000, 66, 0, 0, 0) .. "the beginning")
+      end
+      cluster.eventually("the node holds the frames", function() return blobs() >= before + 10 end)
+      for _, socket in ipairs(sockets) do socket:close() end
+      cluster.eventually("the node has freed them", function() return blobs() < before + 5 end)
+    end)
+  end)
+
   it("answers pipelined requests, each once, by its id", function()
     alone({}, function(_, node)
       local requests = {}

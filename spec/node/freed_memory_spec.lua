@@ -17,6 +17,7 @@ function fsm.commands.thin(state, c)
     if i % c.spared ~= 0 then state.items[-i] = nil end
   end
 end
+function fsm.commands.ignore() end
 function fsm.queries.waste(_, c)
   local list = {}
   for i = 1, c.count do list[i] = ("v"):rep(c.size) .. i end
@@ -56,5 +57,22 @@ describe("a node", function()
     assert.equal(40, client:query("intact", { size = 900 }))
     propose("fill", { from = 50001, to = 90000, size = 900 })
     assert.equal(40040, client:query("intact", { size = 900 }))
+  end)
+
+  cluster.it("returns the buffers in which it has sent a large command to other nodes", function()
+    if sanitized then return pending "the sanitizer has an allocator of its own" end
+    local c <close> = cluster.new { nodes = 5, patient = true,
+      flags = { "--entry-bytes-max=9000000", "--log-cache-bytes-max=0" } }
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, APP)
+    c:start()
+    local client <close> = assert(moonclave.connect { addresses = { c:address(c:leader()) }, timeout = 60 })
+    local function resident() return client:call "status".process.resident_bytes end
+    local empty = resident()
+    assert.is_nil(select(2, client:propose("ignore", { text = ("v"):rep(8 * MIB) })))
+    -- The four buffers take 32 MiB. The node keeps three others of 8 MiB for the next command.
+    cluster.eventually("the memory is returned", function()
+      return resident() < empty + 42 * MIB, ("%.1f MiB stay"):format((resident() - empty) / MIB)
+    end)
   end)
 end)

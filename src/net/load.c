@@ -263,6 +263,7 @@ static void connected(void *context, struct net_stream *stream)
     struct connection *connection = context;
     net_peer_confirm(connection->peer);
     net_stream_bind(stream, &events, connection);
+    net_stream_keep_buffers(stream);
     const struct credential *credential = connection->load->options.credential;
     if (credential != NULL) net_stream_secure(stream, tls_connect(credential));
     struct slice greeting = connection->load->options.protocol->greeting;

@@ -36,7 +36,7 @@ struct net_hooks {
     bool (*turn)(void *context);
     /* net_wake was called, once or many times, by any thread. May be null. */
     void (*woken)(void *context);
-    bool lean; /* for a load generator: streams keep large buffers, and how long turns take is not measured */
+    bool lean; /* for a load generator: how long turns take is not measured */
 };
 
 struct net *net_new(uv_loop_t *loop, const struct net_hooks *hooks);
@@ -184,6 +184,8 @@ void net_stream_track(struct net_stream *stream, enum net_tracking tracking);
 /* Sets how many bytes the owner holds or has reserved for this stream, which cover its unconsumed input. An `excused`
  * stream waits for its owner, so it does not count as stalled unless it has unsent output. */
 void net_stream_charge(struct net_stream *stream, size_t bytes, bool excused);
+/* Makes the stream keep even its large buffers for the next messages, until net_stream_trim. */
+void net_stream_keep_buffers(struct net_stream *stream);
 void net_stream_trim(struct net_stream *stream); /* frees the empty buffers that it keeps for later use */
 struct net_usage net_usage(struct net *net);
 /* While the loop is frugal, a client's stream reads small pieces, unless memory is reserved for its input. */

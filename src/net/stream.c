@@ -167,7 +167,7 @@ void stream_fail(struct net_stream *stream, const char *why)
 
 static void trim(const struct net_stream *stream, struct buffer *buffer)
 {
-    if (buffer->capacity > KEEP_CAPACITY_MAX && !stream->net->hooks.lean)
+    if (buffer->capacity > KEEP_CAPACITY_MAX && !stream->keeps_buffers)
         buffer_deinit(buffer);
     else
         buffer_clear(buffer);
@@ -402,7 +402,7 @@ void net_stream_want_drained(struct net_stream *stream)
 
 size_t net_stream_queued(const struct net_stream *stream)
 {
-    size_t queued = stream->plain.size + stream->output.size + stream->flight.size;
+    size_t queued = stream->plain.size + stream->output.size + stream->flight.size - stream->flight_start;
     if (stream->last_piece == NULL) return queued;
     return queued + stream->backlog_shared + stream->backlog_own + stream->last_piece->after.size;
 }
@@ -436,7 +436,8 @@ static void written(uv_write_t *write, int status)
         stream_fail(stream, uv_strerror(status));
         return;
     }
-    stream->net->counters.write_bytes += stream->flight.size;
+    stream->net->counters.write_bytes += stream->flight.size - stream->flight_start;
+    stream->flight_start = 0;
     stream->active_ms = net_turn_ms(stream->net);
     usage_note_flight(stream);
     trim(stream, &stream->flight);
@@ -450,16 +451,15 @@ static void written(uv_write_t *write, int status)
 static void write_later(struct net_stream *stream, size_t done)
 {
     assert(!stream->writing && stream->flight.size == 0);
-    buffer_consume(&stream->output, done);
     struct buffer empty = stream->flight;
     stream->flight = stream->output;
     stream->output = empty;
     stream->writing = true;
-    uv_buf_t bytes = uv_buf_init((char *)stream->flight.data, 0);
-    bytes.len = stream->flight.size;
+    stream->flight_start = done;
+    uv_buf_t bytes = {.base = (char *)stream->flight.data + done, .len = stream->flight.size - done};
     int status = uv_write(&stream->write, (uv_stream_t *)&stream->tcp, &bytes, 1, written);
     count_write(stream, 0);
-    stream->usage.flight_left = stream->flight.size;
+    stream->usage.flight_left = bytes.len;
     if (status != 0) stream_fail(stream, uv_strerror(status));
 }
 

@@ -113,6 +113,11 @@ void net_set_frugal(struct net *net, bool frugal)
     net->frugal = frugal;
 }
 
+void net_stream_keep_buffers(struct net_stream *stream)
+{
+    stream->keeps_buffers = true;
+}
+
 void net_stream_trim(struct net_stream *stream)
 {
     struct buffer *buffers[] = {&stream->rest, &stream->plain, &stream->output, &stream->flight};

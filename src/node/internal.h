@@ -53,6 +53,7 @@ struct node {
     uint64_t deadline_us; /* when the host wants to be called; 0: never */
     uint64_t armed_us;    /* when the timer will fire; 0: not running */
     uv_timer_t stop_timer, trim_timer;
+    uint64_t trimmed_ms, trim_read_bytes; /* when malloc was last trimmed; all input until the last check */
     uv_signal_t signals[2];
     uv_pipe_t standard_input; /* its loop is null: not watched */
 
@@ -144,7 +145,8 @@ bool peers_send_frame(void *node, const struct raft_id *to, const struct wire_fr
 /* Returns how many more bytes of large results may be queued for that node. */
 size_t peers_result_space(struct node *node, const struct raft_id *to);
 bool peers_connected(void *node, const struct raft_id *id); /* can frames be sent to that node? */
-void peers_resend_hello(struct node *node);                 /* this node's hello has changed */
+void peers_trim(struct node *node);         /* frees the empty buffers of the connections to other nodes */
+void peers_resend_hello(struct node *node); /* this node's hello has changed */
 /* After the secrets have changed: reconnects with the first secret, and uses the old connections until then. Call it
  * repeatedly for a while, to cover connections that are still being set up. */
 void peers_renew(void *node);

@@ -1,6 +1,7 @@
 /*
- * Frames out of a stream. Only an APPEND with entries is copied: they stay in the tail of the log after the
- * memory of the stream is reused, and share one blob. All other frames are read in place.
+ * Frames out of a stream. An APPEND is copied into a blob, which its entries share: they stay in the tail of the log
+ * after the memory of the stream is reused. A frame that arrives in pieces is gathered in a blob too, so that the
+ * stream's buffer does not have to grow. All other frames are read in place.
  */
 #include "node/peer/peers.h"
 
@@ -21,45 +22,71 @@ static size_t frame_bytes_max(const struct node *node, struct slice input)
     return replies && reply > settings->frame_bytes_max ? reply : settings->frame_bytes_max;
 }
 
-/* OK with *size: a frame; `blob`, if not null, holds its bytes. OK with *size 0: more bytes are needed. */
-static enum error_code next_frame(struct node *node, struct net_stream *stream, bool *magic_seen,
-                                  struct wire_frame *frame, size_t *size, struct blob **blob, struct error *error)
+/* Moves the stream's input into the partial frame. Returns the frame's blob once it is complete, or else null. */
+static struct blob *gather(struct net_stream *stream, struct frames *frames)
+{
+    struct blob *blob = frames->partial;
+    struct slice input = net_stream_input(stream);
+    size_t missing = blob->size - frames->arrived, size = input.size < missing ? input.size : missing;
+    if (size > 0) memcpy(blob->data + frames->arrived, input.data, size);
+    net_stream_consume(stream, size);
+    frames->arrived += size;
+    if (size < missing) return NULL;
+    frames->partial = NULL;
+    frames->arrived = 0;
+    return blob;
+}
+
+/* Finds the next frame. *bytes is empty if more input is needed. The bytes are in *blob, which the caller owns, or if
+ * that is null they are the beginning of the stream's input. */
+static enum error_code next_frame(struct node *node, struct net_stream *stream, struct frames *frames,
+                                  struct slice *bytes, struct blob **blob, struct error *error)
 {
     struct slice input = net_stream_input(stream);
-    *size = 0;
+    *bytes = slice_of(NULL, 0);
     *blob = NULL;
-    if (!*magic_seen) {
+    if (!frames->magic_seen) {
         if (input.size < WIRE_MAGIC_SIZE) return ERROR_OK;
         if (memcmp(input.data, WIRE_MAGIC, WIRE_MAGIC_SIZE) != 0)
             return error_set(error, ERROR_VERSION, "it does not speak the protocol between nodes");
         net_stream_consume(stream, WIRE_MAGIC_SIZE);
-        *magic_seen = true;
+        frames->magic_seen = true;
         input = net_stream_input(stream);
     }
-    size_t whole;
-    enum error_code code = wire_frame_size(input, frame_bytes_max(node, input), &whole, error);
-    if (code != ERROR_OK || whole == 0 || input.size < whole) return code;
-    struct slice bytes = slice_of(input.data, whole);
-    if (bytes.data[AT_TYPE] == RAFT_APPEND) {
-        *blob = blob_new(bytes.data, bytes.size);
-        bytes.data = (*blob)->data;
+    if (frames->partial == NULL) {
+        size_t whole;
+        enum error_code code = wire_frame_size(input, frame_bytes_max(node, input), &whole, error);
+        if (code != ERROR_OK || whole == 0) return code;
+        if (input.size >= whole && input.data[AT_TYPE] != RAFT_APPEND) {
+            *bytes = slice_of(input.data, whole);
+            return ERROR_OK;
+        }
+        frames->partial = blob_new_empty(whole);
     }
-    *size = whole;
-    return wire_decode(*blob, bytes, &node->peers->entries, frame, error);
+    *blob = gather(stream, frames);
+    if (*blob != NULL) *bytes = slice_of((*blob)->data, (*blob)->size);
+    return ERROR_OK;
 }
 
-bool frames_read(struct node *node, struct net_stream **stream, bool *magic_seen, frames_take *take, void *context,
+bool frames_read(struct node *node, struct net_stream **stream, struct frames *frames, frames_take *take, void *context,
                  struct error *error)
 {
     for (;;) {
         struct wire_frame frame;
+        struct slice bytes;
         struct blob *blob;
-        size_t size;
-        bool ok = next_frame(node, *stream, magic_seen, &frame, &size, &blob, error) == ERROR_OK;
-        if (ok && size == 0) return true;
-        ok = ok && take(context, &frame, error);
-        if (ok && *stream != NULL) net_stream_consume(*stream, size);
+        if (next_frame(node, *stream, frames, &bytes, &blob, error) != ERROR_OK) return false;
+        if (bytes.size == 0) return true;
+        bool ok =
+            wire_decode(blob, bytes, &node->peers->entries, &frame, error) == ERROR_OK && take(context, &frame, error);
+        if (ok && *stream != NULL && blob == NULL) net_stream_consume(*stream, bytes.size);
         blob_unref(blob);
         if (!ok || *stream == NULL) return ok;
     }
+}
+
+void frames_reset(struct frames *frames)
+{
+    blob_unref(frames->partial);
+    *frames = (struct frames){0};
 }

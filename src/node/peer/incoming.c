@@ -16,7 +16,7 @@ struct incoming {
     struct identity from;      /* of its last accepted hello */
     struct raft_id id;         /* from.id */
     bool accepted;
-    bool magic_seen;
+    struct frames frames;
     bool reading;
     bool after_large; /* the last frame was a large request or reply */
     uint64_t busy_ms; /* since when every read has ended within data, or when that was last reported; 0: it has not */
@@ -26,6 +26,7 @@ struct incoming {
 static void incoming_close(struct incoming *incoming)
 {
     net_stream_close(incoming->stream);
+    frames_reset(&incoming->frames);
     LIST_REMOVE(incoming, link);
     incoming->stream = NULL;
     if (incoming->accepted && !incoming_from(incoming->node, &incoming->id))
@@ -144,7 +145,8 @@ static void report_slow_link(struct incoming *incoming)
 {
     struct node *node = incoming->node;
     uint64_t now_ms = net_turn_ms(node->net);
-    bool within_data = net_stream_input(incoming->stream).size > 0 || incoming->after_large;
+    bool within_data =
+        incoming->frames.partial != NULL || net_stream_input(incoming->stream).size > 0 || incoming->after_large;
     if (!incoming->accepted || !within_data) {
         incoming->busy_ms = 0;
     } else if (incoming->busy_ms == 0) {
@@ -161,7 +163,7 @@ static void received(void *context)
     struct node *node = incoming->node;
     struct error error;
     incoming->reading = true;
-    bool ok = frames_read(node, &incoming->stream, &incoming->magic_seen, frame_received, incoming, &error);
+    bool ok = frames_read(node, &incoming->stream, &incoming->frames, frame_received, incoming, &error);
     incoming->reading = false;
     if (incoming->stream == NULL) { /* refused, or replaced from within */
         memory_free(incoming);

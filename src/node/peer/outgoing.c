@@ -117,6 +117,13 @@ void peers_resend_hello(struct node *node)
     incoming_resend_hello(node);
 }
 
+void peers_trim(struct node *node)
+{
+    for (size_t i = 0; node->peers != NULL && i < node->peers->count; i++) {
+        if (node->peers->outgoing[i]->stream != NULL) net_stream_trim(node->peers->outgoing[i]->stream);
+    }
+}
+
 void peers_write_hello(struct node *node, struct buffer *out)
 {
     struct wire_frame frame = {.type = WIRE_HELLO};
@@ -145,6 +152,7 @@ static void report_lost(void *context)
 static void disconnect(struct outgoing *peer)
 {
     net_stream_close(peer->stream);
+    frames_reset(&peer->frames);
     peer->stream = NULL;
     peer->ready = false;
 }
@@ -200,7 +208,7 @@ static void outgoing_free(struct outgoing *peer)
     if (peer == NULL) return;
     outgoing_free(peer->next);
     net_cancel_deferred(peer->node->net, &peer->report);
-    net_stream_close(peer->stream);
+    disconnect(peer);
     net_peer_close(peer->connection);
     memory_free(peer);
 }
@@ -279,7 +287,7 @@ static void received(void *context)
 {
     struct outgoing *peer = context;
     struct error error;
-    if (!frames_read(peer->node, &peer->stream, &peer->magic_seen, frame_received, peer, &error))
+    if (!frames_read(peer->node, &peer->stream, &peer->frames, frame_received, peer, &error))
         drop_connection(peer, LOG_LEVEL_WARN, error.text);
 }
 
@@ -305,7 +313,8 @@ static void connected(void *context, struct net_stream *stream)
     struct node *node = peer->node;
     uint64_t timeout_ms = node->options->settings.election_timeout_ms * 2;
     peer->stream = stream;
-    peer->ready = peer->magic_seen = false;
+    peer->ready = false;
+    net_stream_keep_buffers(stream);
     net_stream_bind(stream, &stream_events, peer);
     struct tls *tls = auth_connect(node->server);
     if (tls != NULL) net_stream_secure(stream, tls);

@@ -9,6 +9,13 @@
 /* Messages that a node does not acknowledge for this long are sent on a new connection. */
 #define ACK_TIMEOUT_MS_MIN 1000
 
+/* The state of reading frames from one connection. Initially zero. */
+struct frames {
+    bool magic_seen;
+    struct blob *partial; /* has the size of the frame that is arriving; null: none is */
+    size_t arrived;       /* bytes of that frame */
+};
+
 struct outgoing {
     struct node *node;
     struct raft_id id; /* "" until its hello has come */
@@ -17,7 +24,7 @@ struct outgoing {
     struct net_peer *connection; /* null: the hint has led to a node that is already connected */
     struct net_stream *stream;   /* null: not connected */
     struct identity from;        /* of its last accepted hello */
-    bool magic_seen;
+    struct frames frames;
     bool ready; /* its hello was accepted: messages may be sent */
     bool failed_before;
     struct outgoing *next, *previous; /* after a change of secret, `next` replaces this connection once it is ready */
@@ -58,9 +65,9 @@ void incoming_close_revoked(struct node *node);
 typedef bool frames_take(void *context, const struct wire_frame *frame, struct error *error);
 
 /* Passes all complete frames to `take`, which may close the stream: then *stream is null, and no frame follows.
- * *magic_seen belongs to the connection, which begins with WIRE_MAGIC. False: close the connection, *error is for
- * the log. */
-bool frames_read(struct node *node, struct net_stream **stream, bool *magic_seen, frames_take *take, void *context,
+ * The connection begins with WIRE_MAGIC. False: close the connection, *error is for the log. */
+bool frames_read(struct node *node, struct net_stream **stream, struct frames *frames, frames_take *take, void *context,
                  struct error *error);
+void frames_reset(struct frames *frames); /* The connection has ended: frees the frame that was arriving. */
 
 #endif
