@@ -8,10 +8,11 @@ local ALLOCATORS = { malloc = true, calloc = true, realloc = true, posix_memalig
 local function wrap(c, name, program, arguments)
   return "env", { "LD_PRELOAD=" .. c.folder .. "/still.so", "valgrind", "--tool=callgrind", "--vgdb=no",
     "--dump-before=end_profile", "--compress-strings=no", "--callgrind-out-file=" .. c.folder .. "/profile." .. name,
-    program, table.unpack(arguments) }
+    c.options.program or program, table.unpack(arguments) }
 end
 
-function M.cluster() return cluster.new { wrap = wrap } end
+-- The nodes run the built-in kv of `program`. The default is this build.
+function M.cluster(program) return cluster.new { wrap = wrap, program = program, app = false } end
 
 -- Starts the nodes, and stops their clocks at a moment when all follow one leader. Returns its name.
 function M.start(c)

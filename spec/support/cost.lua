@@ -1,0 +1,64 @@
+-- Counts what a "put" or a linearizable "get" of examples/kv costs a cluster of callgrind.lua. The requests are those
+-- of `moonclave bench`. They arrive in batches at one node after another, so two thirds are forwarded.
+local uv = require "luv"
+local callgrind = require "support.callgrind"
+local channel = require "moonclave.channel"
+local cluster = require "support.cluster"
+
+local M = {}
+local BATCH, ROUNDS, KEYS = 32, 16, 500
+local VALUE = ("0123456789abcdef"):rep(16)
+local ANSWER = "\x94\1\7\xc0" -- a response to request 7 without an error
+
+local function connect(node)
+  local socket = uv.new_tcp()
+  local problem = cluster.await(function(resume) socket:connect("127.0.0.1", node.port, resume) end)
+  assert(not problem, problem)
+  return socket
+end
+
+-- Sends a batch in one write, and waits until all of it has succeeded.
+local function exchange(socket, requests)
+  local answers, limit = "", uv.new_timer()
+  local done = cluster.await(function(resume)
+    limit:start(60000, 0, resume)
+    socket:read_start(function(_, bytes)
+      if not bytes then return resume() end
+      answers = answers .. bytes
+      if select(2, answers:gsub(ANSWER .. ".\xa8revision", "")) == #requests then resume(true) end
+    end)
+    socket:write(table.concat(requests))
+  end)
+  limit:close()
+  socket:read_stop()
+  assert(done, "not all requests succeeded: " .. answers)
+end
+
+local function send(c, method, rounds)
+  local sent = 0
+  for _, name in ipairs(c.names) do
+    local socket = connect(c.nodes[name])
+    for _ = 1, rounds do
+      local requests = {}
+      for i = 1, BATCH do
+        sent = sent + 1
+        local arguments = { key = ("k%08x"):format(sent * 7919 % KEYS), value = method == "put" and VALUE or nil }
+        requests[i] = channel.pack { 0, 7, method, { arguments } }
+      end
+      exchange(socket, requests)
+    end
+    socket:close()
+  end
+end
+
+-- Creates the keys, and fills pools and buffers. Gets make little garbage, so their pools fill slowly.
+function M.warm_up(c, method) send(c, method, method == "get" and 3 * ROUNDS or ROUNDS // 2) end
+
+-- Returns the instructions and the allocations of all nodes together for one request.
+function M.count(c, method)
+  local requests = #c.names * ROUNDS * BATCH
+  local instructions, allocations = callgrind.count(c, function() send(c, method, ROUNDS) end)
+  return instructions // requests, allocations / requests
+end
+
+return M
