@@ -16,6 +16,7 @@ files["examples/**/fsm.lua"] = { std = "fsm" }
 files["examples/redis"] = { std = "fsm" }
 files["examples/counter"] = { std = "fsm" }
 files["lua/moonclave/cli/new"] = { std = "+fsm+busted" }
+files["scripts/bench/tpcb"] = { std = "fsm" }
 files["spec"] = { std = "+busted" }
 files["spec/support/ledger"] = { std = "fsm" }
 files["spec/sim/timed/fsm.lua"] = { std = "fsm" }

@@ -192,7 +192,7 @@ RUN_LUA = LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' LUA_CPATH='$(BUILD)/l
           MOONCLAVE_BUILD=$(BUILD) lua5.4
 bench: all natives
 	@[ -f scripts/bench/$(WHAT).lua ] || { echo "there is no benchmark $(WHAT): see scripts/bench/README.md"; exit 2; }
-	@./scripts/deps $(if $(filter targets live redis jobs,$(WHAT)),--bench)
+	@./scripts/deps $(if $(filter targets overview live redis jobs,$(WHAT)),--bench)
 	@ulimit -n 4096; $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)
 
 # ARGS='REQUESTS FIRST_SEED' (scripts/verify/redis-diff/README.md)
@@ -272,5 +272,5 @@ help:
 	@echo '  make mutants        switch off each condition of src/raft and src/host: a seed or a spec must fail'
 	@echo '  make compare-redis  send the same requests to examples/redis and to a real Redis'
 	@echo '  make compare-lua    run random scripts in the sandbox on two releases of Lua'
-	@echo '  make bench          measure beside etcd and Redis; WHAT= chooses another benchmark'
+	@echo '  make bench          measure the speed against its targets; WHAT= chooses another benchmark'
 	@echo 'Variables: BUILD=dir CC=clang OPTIMIZE=-O3 SANITIZE=1 MUTANTS=1 ARGS="arguments for the script"'

@@ -14,6 +14,9 @@ function M.now() return uv.hrtime() / 1e9 end
 
 function M.say(text, ...) io.stderr:write(text:format(...), "\n") end
 
+-- Notes an error. The run goes on, prints the error at its end, and exits with 1.
+function M.problem(text, ...) problems[#problems + 1] = text:format(...) end
+
 -- ---- options ----
 
 local function refuse(text, ...)
@@ -72,7 +75,7 @@ function M.main(sections, report)
     local began = M.now()
     M.say("%s ...", name)
     local ok, problem = pcall(cluster.run, bodies[name])
-    if not ok then problems[#problems + 1] = ("section %s failed: %s"):format(name, problem) end
+    if not ok then M.problem("section %s failed: %s", name, problem) end
     if not ok and problem:find "interrupted!" then break end
     M.say("%s %s after %.0f s", name, ok and "ended" or "failed", M.now() - began)
   end
@@ -87,8 +90,10 @@ local function processor_seconds(c)
   local sum = 0
   for _, name in ipairs(c.names) do
     local pid = c.nodes[name].process.pid
-    for id in (pid .. " " .. cluster.read_file(("/proc/%d/task/%d/children"):format(pid, pid))):gmatch "%d+" do
-      sum = sum + native.processor_seconds(tonumber(id))
+    sum = sum + native.processor_seconds(pid)
+    for child in cluster.read_file(("/proc/%d/task/%d/children"):format(pid, pid)):gmatch "%d+" do
+      local lives, seconds = pcall(native.processor_seconds, tonumber(child))
+      if lives then sum = sum + seconds end
     end
   end
   return sum
@@ -103,6 +108,14 @@ function M.resident(c)
     max = math.max(max, status:match "VmRSS:%s*(%d+)" * 1024)
   end
   return max
+end
+
+-- Bytes that all processes have written to the disk of the nodes, or nil if their folder is not on a block device.
+local function disk_bytes(c)
+  local device = uv.fs_stat(c.folder).dev
+  local path = ("/sys/dev/block/%d:%d/stat"):format(device >> 8 & 0xfff, device & 0xff | device >> 12 & 0xfff00)
+  local sectors = cluster.read_file(path):match(("%s*%d+%s"):rep(6) .. "%s*(%d+)")
+  return sectors and sectors * 512
 end
 
 -- Waits until background work, such as a snapshot, cannot disturb the next measurement.
@@ -168,14 +181,15 @@ function M.fill(c, keys, size)
   M.settle(c)
 end
 
--- work: { clients, keys, size, pipeline, gets, seconds }. Returns { rate, p50_ms, p99_ms, server_us, client_us,
--- resident }; the processor times are per operation.
+-- work: { clients, keys, size, pipeline, gets, seconds }. Returns { count, rate, p50_ms, p99_ms, server_us, client_us,
+-- resident, disk_bytes }; the processor times are per operation.
 function M.measure(c, work)
   local load <close> = connect(c, work)
   local seconds, operation = work.seconds or options.seconds, work.gets and "get" or "put"
   run(load, "warmup", 0)
   run(load, "drain", 30) -- each connection has had an answer, so all handshakes are over
   run(load, "warmup", seconds * WARMUP)
+  local disk = disk_bytes(c)
   local server, client, began = processor_seconds(c), os.clock(), M.now()
   repeat
     local figures = select(2, run(load, "measure", seconds))[operation]
@@ -186,20 +200,19 @@ function M.measure(c, work)
   local state = load:close()
   c.jobs = (c.jobs or 0) + state.jobs
   for _, row in ipairs(state.errors) do
-    problems[#problems + 1] = ("%s, %d clients: %d %ss failed with %s"):format(c.title, work.clients, row.count,
-      operation, row.code)
+    M.problem("%s, %d clients: %d %ss failed with %s", c.title, work.clients, row.count, operation, row.code)
   end
   M.settle(c)
   local figures = state[operation]
   local count = figures.succeeded
   assert(count > 0, "no request succeeded")
-  return { rate = count / seconds, p50_ms = figures.p50_ms, p99_ms = figures.p99_ms, server_us = server * 1e6 / count,
-    client_us = client * 1e6 / count, resident = resident }
+  return { count = count, rate = count / seconds, p50_ms = figures.p50_ms, p99_ms = figures.p99_ms,
+    server_us = server * 1e6 / count, client_us = client * 1e6 / count, resident = resident,
+    disk_bytes = disk and disk_bytes(c) - disk }
 end
 
--- Runs a program of Node.js to its end, and returns what it printed.
-function M.nodejs(arguments)
-  local process = cluster.nodejs(arguments)
+-- Waits for a process of spec/support/cluster.lua to succeed, and returns what it printed.
+function M.output(process)
   local ended, code = pcall(cluster.wait, process, LIMIT_S * 1000)
   cluster.signal(process, "sigkill")
   local text = cluster.read_file(process.log)
@@ -208,7 +221,17 @@ function M.nodejs(arguments)
   return text
 end
 
+-- Runs a program of Node.js to its end, and returns what it printed.
+function M.nodejs(arguments) return M.output(cluster.nodejs(arguments)) end
+
 -- ---- rounds ----
+
+-- Returns an empty list that closes its clusters when it is closed.
+function M.group()
+  return setmetatable({}, { __close = function(group)
+    for _, c in ipairs(group) do c:close() end
+  end })
+end
 
 -- Calls body(subject) for each subject in each round, beginning with another subject each time. Returns a list of
 -- results for each subject's `name`.

@@ -143,7 +143,7 @@ kit.main({
   { "hot", section { { FEW, 1, 10 }, { MANY, 1, 10 } } },
   { "writes", writes },
 }, function()
-  print(kit.machine() .. ". The target is a p99 below 0.5 of etcd's.")
+  print(kit.machine() .. ".")
   kit.markdown(delays)
   kit.markdown(rates)
 end)

@@ -1,15 +1,14 @@
--- `make bench WHAT=redis`: examples/redis beside one Redis that syncs every write, and its targets (README.md).
+-- `make bench WHAT=redis`: examples/redis beside one Redis that syncs every write (README.md).
 local kit = require "scripts.bench.kit"
 local shell = require "support.shell"
 local systems = require "scripts.bench.systems"
 
 local options = kit.options { { "rounds", 3, "how often each figure is measured" } }
 local KEYS, SIZE, CLIENTS, JOBS = kit.shrunk(10000), 256, 256, kit.shrunk(math.ceil(3000 * options.seconds))
-local targets = { { "", "Redis per second", "3 nodes", "min to max", "target", "reached", "at the leader",
-  "1 node" } }
+local ratios = { { "", "Redis per second", "3 nodes", "min to max", "at the leader", "1 node" } }
 local details = { { "", "system", "per second", "p50 ms", "p99 ms", "servers' µs each", "clients' µs each" } }
 
-local function report(title, target, subjects, results)
+local function report(title, subjects, results)
   for i, c in ipairs(subjects) do
     local cells = { i == 1 and title or "", c.title }
     for j, field in ipairs { "rate", "p50_ms", "p99_ms", "server_us", "client_us" } do
@@ -18,14 +17,13 @@ local function report(title, target, subjects, results)
     details[#details + 1] = cells
   end
   local function ratio(name) return kit.number(kit.median(results[name], "rate", results.redis)) .. "x" end
-  local median, min, max = kit.median(results.spread, "rate", results.redis)
-  targets[#targets + 1] = { title, kit.median(results.redis, "rate"), ratio "spread",
-    kit.number(min) .. " to " .. kit.number(max), ("≥ %gx"):format(target), median >= target and "yes" or "no",
-    ratio "leader", ratio "single" }
+  local _, min, max = kit.median(results.spread, "rate", results.redis)
+  ratios[#ratios + 1] = { title, kit.median(results.redis, "rate"), ratio "spread",
+    kit.number(min) .. " to " .. kit.number(max), ratio "leader", ratio "single" }
 end
 
 -- Each section has new servers. prepare(c) runs once for each of them, and measure(c) in each round.
-local function section(name, title, target, prepare, measure)
+local function section(name, title, prepare, measure)
   return { name, function()
     local redis <close> = systems.redis()
     local spread <close> = systems.redis_app { flags = kit.split(options.flags) }
@@ -37,18 +35,18 @@ local function section(name, title, target, prepare, measure)
     single.name, single.title = "single", "1 node"
     for _, c in ipairs { redis, spread, single } do prepare(c:start()) end
     local subjects = { redis, spread, leader, single }
-    report(title, target, subjects, kit.alternate(subjects, measure))
+    report(title, subjects, kit.alternate(subjects, measure))
   end }
 end
 
-local function requests(name, title, target, work)
+local function requests(name, title, work)
   work.clients, work.keys, work.size = CLIENTS, KEYS, SIZE
-  return section(name, title, target, function(c) kit.fill(c, KEYS, SIZE) end,
+  return section(name, title, function(c) kit.fill(c, KEYS, SIZE) end,
     function(c) return kit.measure(c, work) end)
 end
 
-local function jobs(name, title, target, queues, workers, depth)
-  return section(name, title, target, kit.settle, function(c)
+local function jobs(name, title, queues, workers, depth)
+  return section(name, title, kit.settle, function(c)
     local arguments = { "scripts/bench/bullmq.js", JOBS .. "", queues .. "", workers .. "", depth .. "" }
     for _, server in ipairs(kit.servers(c)) do arguments[#arguments + 1] = table.concat(server, ":") end
     local before = kit.processor_seconds(c)
@@ -61,17 +59,17 @@ local function jobs(name, title, target, queues, workers, depth)
 end
 
 kit.main({
-  requests("set", "SET", 0.8, {}),
-  requests("get", "GET", 0.5, { gets = true }),
-  requests("pipelined-set", "SET, 16 deep", 0.5, { pipeline = 16 }),
-  requests("pipelined-get", "GET, 16 deep", 0.5, { pipeline = 16, gets = true }),
-  jobs("bullmq", "BullMQ jobs", 0.8, 64, 96, 1),
-  jobs("pipelined-bullmq", "BullMQ jobs, 9 connections", 0.8, 1, 4, 64),
+  requests("set", "SET", {}),
+  requests("get", "GET", { gets = true }),
+  requests("pipelined-set", "SET, 16 deep", { pipeline = 16 }),
+  requests("pipelined-get", "GET, 16 deep", { pipeline = 16, gets = true }),
+  jobs("bullmq", "BullMQ jobs", 64, 96, 1),
+  jobs("pipelined-bullmq", "BullMQ jobs, 9 connections", 1, 4, 64),
 }, function()
   print(("%s. Medians of %d rounds of %g s, or of %s jobs."):format(kit.machine(), options.rounds, options.seconds,
     kit.number(JOBS)))
   print(("Against one Redis %s with `appendfsync always`. The clients of \"3 nodes\" are %s."):format(
     shell.output "redis-server --version":match "%d[%d.]+", options.leader and "at the leader" or "spread over them"))
-  kit.markdown(targets)
+  kit.markdown(ratios)
   kit.markdown(details)
 end)

@@ -38,13 +38,25 @@ function M.moonclave(options)
   return c
 end
 
+-- Returns the bytes of an HTTP request.
+function M.http(method, path, body)
+  local length = body and ("content-length: %d\r\n"):format(#body) or ""
+  return ("%s %s HTTP/1.1\r\nhost: 127.0.0.1\r\n%s\r\n%s"):format(method, path, length, body or "")
+end
+
+-- Makes the load call the command and the query over HTTP.
+function M.use_http(c)
+  c.over_http = true
+  function c.requests(key, value)
+    return M.http("POST", "/v1/command/put", ('{"key":"%s","value":"%s"}'):format(key, value)),
+      M.http("GET", "/v1/query/get?key=" .. key)
+  end
+end
+
 -- Makes the load go through the handlers of examples/kv/api.lua, over HTTP.
 function M.use_handlers(c)
   c.over_http = true
-  function c.requests(key, value)
-    local head = " /kv/" .. key .. " HTTP/1.1\r\nhost: 127.0.0.1\r\n"
-    return ("PUT%scontent-length: %d\r\n\r\n%s"):format(head, #value, value), "GET" .. head .. "\r\n"
-  end
+  function c.requests(key, value) return M.http("PUT", "/kv/" .. key, value), M.http("GET", "/kv/" .. key) end
 end
 
 local function varint(n) return n < 128 and string.char(n) or string.char(n & 127 | 128) .. varint(n >> 7) end

@@ -1,374 +1,272 @@
--- `make bench`: measures this build beside etcd and Redis, and compares it with its targets (README.md).
-local cluster = require "support.cluster"
-local faults = require "support.faults"
+-- `make bench`: compares this build with its targets, beside an older commit, Redis, etcd and Postgres (README.md).
+local callgrind = require "support.callgrind"
+local cost = require "support.cost"
 local kit = require "scripts.bench.kit"
-local plot = require "scripts.bench.plot"
-local queues = require "scripts.bench.queues"
+local loops = require "scripts.bench.loops"
+local pgbench = require "scripts.bench.pgbench"
 local shell = require "support.shell"
 local systems = require "scripts.bench.systems"
-local uv = require "luv"
 
+local BASELINE = "c0d4d9ef"
 local options = kit.options {
   { "rounds", 5, "how often each figure is measured" },
-  { "kills", 30, "how many leaders of this build are killed; the others get one kill per round" },
-  { "without", "", "leave these out: secret,blind,etcd,redis" },
-  { "slow", false, "run all kills for the others too" },
-  { "plot", kit.folder .. "/puts.svg", "where the plot is written" },
+  { "against", "", "the program of the baseline; without it, commit " .. BASELINE .. " is built" },
+  { "without", "", "leave these out: baseline,redis,etcd,postgres" },
 }
-local KEYS, SIZE = kit.shrunk(10000), 256
+local KEYS, SIZE, FLAGS = kit.shrunk(10000), 256, kit.split(options.flags)
+local TITLES = { this = "this build", baseline = "baseline", redis = "Redis", etcd = "etcd", postgres = "Postgres" }
+local notes, absent = {}, {}
+for _, name in ipairs(kit.split(options.without)) do
+  assert(TITLES[name] and name ~= "this", name .. " cannot be left out: see --help")
+  absent[name] = true
+end
+
+local function note(text)
+  if not notes[text] then notes[#notes + 1], notes[text] = text, true end
+end
 
 -- ---- who is measured ----
 
-local VARIANTS = {
-  now = { title = "Moonclave", flags = options.flags },
-  secret = { title = "with a secret", flags = options.flags, secret = true },
-  blind = { title = "without comparing states", flags = options.flags .. ",--compare-states=0" },
-  etcd = { title = "etcd, 3 nodes", version = "etcd --version" },
-  redis = { title = "Redis, 1 node", version = "redis-server --version" },
-  single = { title = "Moonclave, 1 node", flags = options.flags, nodes = 1 },
-  lists = { title = "Redis, bare lists", version = "redis-server --version", system = "redis" },
-}
-for _, name in ipairs(kit.split(options.without)) do
-  assert(VARIANTS[name] and name ~= "now", name .. " cannot be left out: see --help")
-  VARIANTS[name] = nil
-end
-VARIANTS.lists = VARIANTS.redis and VARIANTS.lists
-
-local Group = {}
-function Group:__close()
-  for _, c in ipairs(self) do c:close() end
+-- Returns the program of the baseline, or nil and why there is none. A later run finds the program built.
+local function build_baseline()
+  if shell.run("git cat-file -e %s^{commit}", BASELINE) ~= 0 then return nil, "git's history does not have it" end
+  local folder = kit.folder .. "/" .. BASELINE
+  kit.say("building the baseline in %s ...", folder)
+  local code, text = shell.run([[folder=%s; mkdir -p "$folder" && git archive %s | tar -xC "$folder" &&
+    MAKEFLAGS= make -s -j"$(nproc)" -C "$folder" BUILD=build build/moonclave]], shell.quote(folder), BASELINE)
+  if code == 0 then return folder .. "/build/moonclave" end
+  kit.problem("the baseline could not be built: %s", text)
+  return nil, "it could not be built"
 end
 
--- Starts the named variants, and returns their clusters.
-local function start(names, nodes, flag, app)
-  local group, starts = setmetatable({}, Group), {}
+local baseline = options.against ~= "" and options.against
+
+local function is_present(name)
+  if name == "baseline" and not absent.baseline and not baseline then
+    local why
+    baseline, why = build_baseline()
+    absent.baseline = not baseline
+    if why then note(("The baseline is left out, because %s. --against names a program."):format(why)) end
+  end
+  return not absent[name]
+end
+
+-- Returns step(c). A system whose step fails is left out of the rest of its section, and the others go on.
+local function attempt(c, step)
+  if c.failed then return end
+  local ok, result = pcall(step, c)
+  if ok then return result end
+  if result:find "interrupted!" then error(result, 0) end
+  c.failed = true
+  kit.problem("%s failed: %s", c.title, result)
+end
+
+-- Returns the clusters of the named systems. new(name, options) makes one, and prepare(c) starts it.
+local function start(names, new, prepare)
+  local group = kit.group()
   local ok, problem = pcall(function()
     for _, name in ipairs(kit.split(names)) do
-      local variant = VARIANTS[name]
-      if variant then
-        local other = systems[variant.system or name]
-        local c = other and other() or systems.moonclave { nodes = variant.nodes or nodes, secret = variant.secret,
-          app = app, flags = kit.split(variant.flags .. "," .. (flag or "")) }
-        c.name, c.title, group[#group + 1] = name, variant.title, c
-        starts[#group] = function()
-          c:start()
-          variant.uses = variant.version and "version " .. shell.output(variant.version):match "%d[%d.]+"
-        end
+      if is_present(name) then
+        local c = new(name, name == "baseline" and { program = baseline, flags = {} } or { flags = FLAGS })
+        c.name, c.title, group[#group + 1] = name, TITLES[name], c
+        attempt(c, prepare)
       end
     end
-    cluster.all(starts)
   end)
   if ok then return group end
-  Group.__close(group)
+  local _ <close> = group
   error(problem, 0)
 end
 
--- ---- the tables ----
-
-local targets = { { "", "measured", "min to max", "target", "reached" } }
-local details = { { "", "system", "per second", "p50 ms", "p99 ms", "servers' µs each", "clients' µs each" } }
-
--- Adds a row for this build. goal: { min = n } or { max = n }.
-local function row(title, unit, goal, median, min, max)
-  local function show(n) return kit.number(n) .. unit end
-  local reached = goal and median >= (goal.min or median) and median <= (goal.max or median)
-  targets[#targets + 1] = {
-    title, show(median), min < max and kit.number(min) .. " to " .. kit.number(max) or "",
-    goal and (goal.min and "≥ " or "≤ ") .. show(goal.min or goal.max) or "",
-    goal and (reached and "yes" or "no") or "",
-  }
+-- Starts key-value stores, and writes each key once.
+local function start_stores(names, keys, size)
+  return start(names, function(name, setup) return (systems[name] or systems.moonclave)(setup) end,
+    function(c) kit.fill(c:start(), keys, size) end)
 end
 
-local function ratio_row(title, goal, results, field, other)
-  if not results[other] then return end
-  row(title, "x", goal, kit.median(results.now, field, results[other]))
-end
-
-local function plain_row(title, unit, goal, results, field)
-  for name, peer in pairs { etcd = "etcd", redis = "Redis" } do
-    if results[name] then
-      title = ("%s (%s: %s%s)"):format(title, peer, kit.number(kit.median(results[name], field)), unit)
-    end
-  end
-  row(title, unit, goal, kit.median(results.now, field))
-end
-
--- Measures each cluster in each round, and adds the medians to the details.
-local function compare(title, group, work)
-  local results = kit.alternate(group, function(c)
-    work.keys = c.keys
-    return kit.measure(c, work)
-  end)
-  for i, c in ipairs(group) do
-    local cells = { i == 1 and title or "", c.title }
-    for j, field in ipairs { "rate", "p50_ms", "p99_ms", "server_us", "client_us" } do
-      cells[j + 2] = kit.median(results[c.name], field)
-    end
-    details[#details + 1] = cells
+-- Calls measure(c) for each system in each round, and then verify(c, its results). Returns the results by the names of
+-- the systems that did not fail.
+local function compare(group, measure, verify)
+  local results = kit.alternate(group, function(c) return attempt(c, measure) end)
+  for _, c in ipairs(group) do
+    if verify then attempt(c, function() verify(c, results[c.name]) end) end
+    if c.failed then results[c.name] = nil end
   end
   return results
 end
 
-local function fill(group, keys, size)
-  for _, c in ipairs(group) do
-    c.keys = keys
-    kit.fill(c, keys, size)
+local function compare_load(group, work)
+  return compare(group, function(c) return kit.measure(c, work) end)
+end
+
+local function total(results, field)
+  local sum = 0
+  for _, result in ipairs(results) do sum = sum + result[field] end
+  return sum
+end
+
+-- ---- the table ----
+
+local rows = { { "", "this build", "against", "ratio", "min to max", "baseline's ratio", "target", "reached" } }
+
+-- Adds a row, and shows it at once. It compares a field of `results.this` with that of `results[against]`, and does the
+-- same for `results.baseline`. If the baseline has its own reference, that is `results["baseline " .. against]`.
+-- target: { min = ratio }, { max = ratio }, { figure_max = n } or nil.
+local function row(title, results, field, against, target)
+  local function times(n) return n and kit.number(n) .. "x" or "" end
+  local this, other = results.this, results[against]
+  local baselines_other = results["baseline " .. against] or other
+  local figure, ratio, min, max = this and kit.median(this, field), nil, nil, nil
+  if this and other then ratio, min, max = kit.median(this, field, other) end
+  local cells = {
+    title, figure and kit.number(figure) or "",
+    other and ("%s: %s"):format(TITLES[against] or against, kit.number(kit.median(other, field))) or "",
+    times(ratio), ratio and min < max and kit.number(min) .. " to " .. kit.number(max) or "",
+    times(results.baseline and baselines_other and kit.median(results.baseline, field, baselines_other)), "", "",
+  }
+  if target then
+    local judged, limit = ratio, target.min or target.max or target.figure_max
+    if target.figure_max then judged = figure end
+    cells[7] = (target.min and "≥ " or "≤ ") .. (target.figure_max and kit.number(limit) or times(limit))
+    cells[8] = not judged and "not measured"
+      or (target.min and judged >= limit or not target.min and judged <= limit) and "yes" or "no"
+  end
+  rows[#rows + 1] = cells
+  kit.say("  %s", table.concat(cells, " | "))
+end
+
+-- ---- the sections ----
+
+-- Each round has a new node. An operation on a list counts as independent of the length if it takes at most twice as
+-- long on a list that is a hundred times as long.
+local function state()
+  local records, builds = math.max(kit.shrunk(500000), 500), {}
+  for _, name in ipairs { "this", is_present "baseline" and "baseline" or nil } do
+    builds[#builds + 1] = { name = name, title = TITLES[name], program = name == "baseline" and baseline or nil }
+  end
+  local times = compare(builds, function(build) return loops(build.program, records) end)
+  local function loop_row(title, name, against, other_name, other_field, max)
+    local results = {}
+    for build, rounds in pairs(times) do
+      local own, other = {}, {}
+      for i, round in ipairs(rounds) do
+        own[i], other[i] = { ms = round[name].state_s * 1000 }, { ms = round[other_name][other_field] * 1000 }
+      end
+      results[build], results[build == "this" and against or "baseline " .. against] = own, other
+    end
+    row("processor ms: " .. title:format(kit.number(records)), results, "ms", against, { max = max })
+  end
+  for _, loop in ipairs {
+    { "sum", "sum a field of %s records", 1.5 }, { "add", "add 1 to that field in each", 3 },
+    { "read", "read each by key", 1.3 }, { "append", "append %s numbers", 5 },
+  } do
+    loop_row(loop[2], loop[1], "plain Lua", loop[1], "plain_s", loop[3])
+  end
+  for _, operation in ipairs {
+    { "remove", "`table.remove(list, 1)` on %s" }, { "insert", "`table.insert(list, 1, x)` on %s" },
+    { "clear", "`list[1] = nil` on %s" },
+  } do
+    local name, title = table.unpack(operation)
+    loop_row(title, name .. "_long", "on " .. kit.number(records // 100), name .. "_short", "state_s", 2)
   end
 end
 
--- ---- throughput ----
+local function instructions()
+  local group <close> = start("this,baseline", function(_, setup) return callgrind.cluster(setup.program) end,
+    callgrind.start)
+  for _, request in ipairs { { "put", 45000 }, { "get", 11000 } } do
+    local method, max = table.unpack(request)
+    for _, c in ipairs(group) do attempt(c, function() cost.warm_up(c, method) end) end
+    local results = compare(group, function(c) return { instructions = cost.count(c, method) } end)
+    row("instructions of three nodes for a " .. method, results, "instructions", "baseline", { figure_max = max })
+  end
+end
 
-local puts_by_clients = {} -- the plot shows the same measurements as the table
-
-local function measure_puts(group, clients, seconds)
-  local title = ("puts, %d client%s"):format(clients, clients > 1 and "s" or "")
-  return compare(title, group, { clients = clients, size = SIZE, seconds = seconds }), title
+local function pipelined()
+  local group <close> = start_stores("this,baseline", KEYS, SIZE)
+  local results = compare_load(group, { clients = 64, pipeline = 16, keys = KEYS, size = SIZE })
+  row("pipelined puts/s, 64 clients, 16 deep", results, "rate", "baseline", { min = 1.6 })
 end
 
 local function puts()
-  local group <close> = start "now,secret,blind,etcd,redis"
-  fill(group, KEYS, SIZE)
-  for _, goal in ipairs { { clients = 64, etcd = 9, redis = 0.9 }, { clients = 256, etcd = 10, redis = 1.2 } } do
-    local results, title = measure_puts(group, goal.clients)
-    puts_by_clients[goal.clients] = results
-    ratio_row(title .. ", against etcd", { min = goal.etcd }, results, "rate", "etcd")
-    ratio_row(title .. ", against one Redis", { min = goal.redis }, results, "rate", "redis")
-    ratio_row(title .. ", comparing states against not", { min = 0.98 }, results, "rate", "blind")
-    if results.secret then
-      row(title .. ", with a secret against without", "x", nil, kit.median(results.secret, "rate", results.now))
-    end
-  end
+  local group <close> = start_stores("this,baseline,redis,etcd", KEYS, SIZE)
+  local results = compare_load(group, { clients = 256, keys = KEYS, size = SIZE })
+  row("puts/s, 256 clients", results, "rate", "redis", { min = 0.9 })
+  row("puts/s, 256 clients", results, "rate", "etcd", { min = 6 })
 end
 
-local function curves()
-  local group <close> = start "now,etcd,redis"
-  fill(group, KEYS, SIZE)
-  local list = {}
-  for _, clients in ipairs { 1, 4, 16, 64, 256 } do
-    local results = puts_by_clients[clients] or measure_puts(group, clients, clients < 64 and options.seconds / 3)
-    for i, c in ipairs(group) do
-      list[i] = list[i] or { title = c.name == "now" and "Moonclave, 3 nodes" or c.title }
-      table.insert(list[i], { label = tostring(clients), rate = kit.median(results[c.name], "rate"),
-        ms = kit.median(results[c.name], "p50_ms") })
-    end
-  end
-  shell.must('mkdir -p "$(dirname %s)"', shell.quote(options.plot))
-  cluster.write_file(options.plot, plot(list, "Durable puts of 256 bytes from 1, 4, 16, 64 and 256 clients",
-    "All nodes and clients on one machine: " .. kit.machine()))
-  kit.say("the plot is in %s", options.plot)
-end
-
--- Redis asks no other node and no disk for a get. So it shows what the sockets of this machine allow.
-local function gets()
-  local group <close> = start "now,etcd,redis"
-  fill(group, KEYS, SIZE)
-  for _, clients in ipairs { 64, 256 } do
-    local title = ("linearizable gets, %d clients"):format(clients)
-    local results = compare(title, group, { clients = clients, size = SIZE, gets = true })
-    ratio_row(title .. ", against etcd", { min = 15 }, results, "rate", "etcd")
-    ratio_row(title .. ", against one Redis", nil, results, "rate", "redis")
-  end
-end
-
-local function keys()
-  local few <close> = start "now"
-  local many <close> = start "now"
-  fill(few, kit.shrunk(1000), 32)
-  fill(many, kit.shrunk(1000000), 32)
-  local all = { few[1], many[1] }
-  few[1].name = "few now"
-  for _, c in ipairs(all) do c.title = ("%s, %s keys"):format(c.title, kit.number(c.keys)) end
-  local results = compare("puts, 64 clients, 16 deep, 32 bytes", all, { clients = 64, pipeline = 16, size = 32 })
-  row(("pipelined puts at %s keys against %s"):format(kit.number(many[1].keys), kit.number(few[1].keys)), "x",
-    { min = 0.9 }, kit.median(results.now, "rate", results["few now"]))
-end
-
-local function queue()
-  local group <close> = start("now,single,redis,lists", nil, nil, uv.cwd() .. "/examples/queue")
-  for _, c in ipairs(group) do
-    c.keys = 1 << 31 -- so that the bodies differ
-    queues[c.protocol and c.name or "moonclave"](c)
-  end
-  for _, clients in ipairs { 64, 256 } do
-    local title = ("jobs, %d clients"):format(clients)
-    local results = compare(title, group, { clients = clients, size = SIZE })
-    for _, c in ipairs(group) do c:verify() end
-    ratio_row(title .. ", against one Redis with the same work", { min = 0.8 }, results, "rate", "redis")
-    ratio_row("… with one node", nil, { now = results.single, redis = results.redis }, "rate", "redis")
-    ratio_row(title .. ", against bare LPUSH, LMOVE and LREM", nil, results, "rate", "lists")
-    ratio_row("… with one node", nil, { now = results.single, lists = results.lists }, "rate", "lists")
-  end
-end
-
--- ---- handlers ----
-
-local function handlers()
-  local group <close> = start "now"
-  fill(group, KEYS, SIZE)
-  for _, c in ipairs(group) do systems.use_handlers(c) end
-  for _, clients in ipairs { 1, 64, 256 } do
-    for _, verb in ipairs { "PUT", "GET" } do
-      local title = ("%s through a handler, %d client%s"):format(verb, clients, clients > 1 and "s" or "")
-      compare(title, group, { clients = clients, size = SIZE, gets = verb == "GET" })
-    end
-  end
-end
-
--- Odd clients write through a handler, even clients directly. Each fault is watched for as long as a stall lasts.
-local function bad_handlers()
-  local stall_ms = math.max(kit.shrunk(5000), 1000)
-  local flags = { "--api-stall-ms=" .. stall_ms, table.unpack(kit.split(options.flags)) }
-  for _, fault in ipairs { { name = "none" }, table.unpack(faults) } do
-    local c <close> = faults.cluster { flags = { table.unpack(flags) } }
-    local leader = c:start():leader()
-    local term, gap, last, took = c:status(leader):match '"term":%d+', 0, kit.now(), nil
-    cluster.with_clients(8, function(i, going)
-      local client = c:client(leader)
-      while going() do
-        local answer = assert(client:request("POST", i % 2 == 1 and "/add/a" or "/v1/command/add", '{"key":"a"}'))
-        assert(answer.status == 200 or fault.code and i % 2 == 1 and answer.status == 500, answer.body)
-        if answer.status == 200 then gap, last = math.max(gap, kit.now() - last), kit.now() end
-      end
-      client:close()
-    end, function()
-      cluster.sleep(200)
-      local began = kit.now()
-      assert(c:http(leader, "GET", "/" .. fault.name).status == (fault.code and 500 or 404))
-      took = kit.now() - began
-      cluster.sleep(math.max(0, math.floor(kit.shrunk(5500) - took * 1000)))
-    end)
-    assert(term == c:status(leader):match '"term":%d+', "there was an election")
-    local title, results = "a handler's fault, " .. fault.name, { now = { { gap = gap * 1000, took = took } } }
-    plain_row(title .. ": longest gap between commits", " ms", nil, results, "gap")
-    if fault.code then plain_row(title .. ": until its answer", " s", { max = 5 }, results, "took") end
-  end
-end
-
--- ---- memory ----
-
--- Buffers and the log's cache do not grow with the items. So the cache is small, and puts to one key fill both first.
-local function memory()
-  local group <close> = start("now,redis", 1, "--log-cache-bytes-max=4MiB")
-  local results, items = {}, kit.shrunk(1000000)
-  for _, c in ipairs(group) do
-    kit.measure(c, { clients = 24, pipeline = 64, keys = 1, size = 16 })
-    local before = kit.resident(c)
-    kit.fill(c, items, 16)
-    results[c.name] = { { bytes = (kit.resident(c) - before) / items - #kit.KEY - 16 } }
-  end
-  plain_row("memory per item beyond its 28 bytes", " B", { max = 96 }, results, "bytes")
-end
-
--- ---- restarts ----
-
-local function restart(c)
-  local result, stops, began = {}, {}, kit.now()
-  for i, name in ipairs(c.names) do
-    stops[i] = function()
-      c:stop(name)
-      result.last = kit.now() - began
-      result.first = result.first or result.last
-    end
-  end
-  cluster.all(stops)
-  began = kit.now()
-  c:launch()
-  for _, name in ipairs(c.names) do
-    result.start = kit.time_until(name .. " is ready", began, function() return c:ready(name) end)
-  end
-  kit.settle(c)
-  return result
-end
-
--- Returns the seconds until a new node is ready and has the state. Then removes that node.
-local function join(c)
-  local function applied(name) return tonumber((c:status(name) or ""):match '"applied":(%d+)' or 0) end
-  c.joined = (c.joined or 3) + 1
-  local name, wanted, began = "n" .. c.joined, applied(c:leader()), kit.now()
-  c:join(name, table.unpack(c.names))
-  local took = kit.time_until(name .. " joins", began, function() return c:ready(name) and applied(name) >= wanted end)
-  c:kill(name)
-  cluster.remove(c.nodes[table.remove(c.names)].data)
-  cluster.eventually(name .. " is removed", function()
-    local answer = c:http(c:leader(), "DELETE", "/v1/members/" .. name)
-    return answer and answer.status == 200, answer and answer.body
-  end)
-  return took
-end
-
--- Clients write before each stop: otherwise the snapshot of the round before would leave nothing to do.
-local function restarts(items, goals)
-  local group <close> = start "now"
-  fill(group, kit.shrunk(items), 16)
-  local results = kit.alternate(group, function(c)
-    kit.measure(c, { clients = 64, pipeline = 16, keys = c.keys, size = 16 })
-    local result = restart(c)
-    result.join = goals.join and join(c)
-    return result
-  end)
-  local title = kit.number(group[1].keys) .. " items: "
-  plain_row(title .. "start until three nodes are ready", " s", goals.start, results, "start")
-  plain_row(title .. "SIGTERM to all until a node has ended", " s", goals.stop, results, "first")
-  plain_row(title .. "SIGTERM to all until all have ended", " s", nil, results, "last")
-  if goals.join then plain_row(title .. "a fourth node joins", " s", goals.join, results, "join") end
-end
-
-local function small()
-  local group <close> = start "now"
-  fill(group, 100, 16)
-  plain_row("100 items: start until three nodes are ready", " s", { max = 0.3 }, kit.alternate(group, restart),
-    "start")
-end
-
--- ---- failover ----
-
--- After the kill, new writes go to the other nodes in turn. No write waits for the one before, so the result does not
--- depend on a client's timeout.
-local function kill_leader(c)
-  cluster.sleep(math.random(200, 300)) -- any moment between two heartbeats
-  local leader, connections, took = c:leader(), {}, nil
-  local others, began = c:others(leader), kit.now()
-  c:kill(leader)
-  kit.time_until("a write is acknowledged", began, function()
-    if took then return true end
-    local connection = c:client(others[#connections % 2 + 1])
-    connections[#connections + 1] = connection
-    cluster.spawn(function()
-      local answer = connection:request(table.unpack(c.write))
-      if answer and answer.status == 200 then took = took or kit.now() - began end
-    end)
-  end)
-  for _, connection in ipairs(connections) do connection:close() end
-  c:start(leader)
-  return { seconds = took }
-end
-
-local function failover()
-  local group <close> = start "now,etcd"
-  local results = {}
-  for kill = 1, options.kills do
+local function http()
+  local group <close> = start_stores("this,baseline", KEYS, SIZE)
+  local function measure(title, use, gets, target)
+    local subjects = {}
     for _, c in ipairs(group) do
-      results[c.name] = results[c.name] or {}
-      if c.name == "now" or options.slow or kill <= options.rounds then results[c.name][kill] = kill_leader(c) end
+      local over_http = setmetatable({}, { __index = c })
+      use(over_http)
+      table.insert(subjects, over_http)
+      table.insert(subjects, setmetatable({ name = c.name == "this" and "RPC" or "baseline RPC" }, { __index = c }))
     end
+    row(title, compare_load(subjects, { clients = 64, keys = KEYS, size = SIZE, gets = gets }), "rate", "RPC", target)
   end
-  plain_row("kill -9 of the leader until a write is acknowledged", " s", { max = 0.1 }, results, "seconds")
+  measure("POST /v1/command/put per second, 64 clients", systems.use_http, false, { min = 0.9 })
+  measure("GET /v1/query/get per second, 64 clients", systems.use_http, true, { min = 0.9 })
+  measure("PUT through a handler per second, 64 clients", systems.use_handlers, false)
+end
+
+local function values()
+  for _, value in ipairs { { "64 KiB", 1 << 16 }, { "1 MiB", 1 << 20 } } do
+    local work = { clients = 16, keys = kit.shrunk(100), size = value[2] }
+    local group <close> = start_stores("this,baseline", work.keys, work.size)
+    row("processor µs of three nodes for a put of " .. value[1], compare_load(group, work), "server_us", "baseline",
+      { max = 0.5 })
+  end
+end
+
+-- Some writes to the disk are rarer than one in a round, so the bytes are those of all rounds together.
+local function latency()
+  local group <close> = start_stores("this,baseline,redis", KEYS, SIZE)
+  shell.must "sync"
+  for _, clients in ipairs { 4, 16 } do
+    local results, written = compare_load(group, { clients = clients, keys = KEYS, size = SIZE }), {}
+    for name, list in pairs(results) do
+      written[name] = list[1].disk_bytes and { { bytes = total(list, "disk_bytes") / total(list, "count") } }
+    end
+    row(("p99 ms of puts, %d clients"):format(clients), results, "p99_ms", "redis")
+    row(("bytes written to disk for a put, %d clients"):format(clients), written, "bytes", "redis")
+  end
+end
+
+local function transactions(names, scale, target)
+  local group <close> = start(names,
+    function(name, setup) return (pgbench[name] or pgbench.moonclave)(scale, setup) end, function(c) c.load() end)
+  local results = compare(group, function(c) return c.transact(64, 3 * options.seconds) end,
+    function(c, list) pgbench.verify(c, scale, total(list, "count")) end)
+  row(("pgbench's transactions/s, scale %d (hot rows: %d), 64 clients"):format(scale, scale), results, "rate",
+    "postgres", target)
+  note("Each of pgbench's transactions updates one of a few hot rows, the branches. That favours Moonclave, because " ..
+    "Postgres locks the row until a standby has the commit. Moonclave runs there with --state-bytes-max=0.")
+end
+
+-- ---- the report ----
+
+local function versions()
+  local list, postgres = {}, (pgbench.programs or "") .. "postgres"
+  for _, peer in ipairs { { "redis", "redis-server" }, { "etcd", "etcd" }, { "postgres", postgres } } do
+    local name, program = table.unpack(peer)
+    local code, text = shell.run("%s --version", program)
+    if code == 0 and not absent[name] then list[#list + 1] = TITLES[name] .. " " .. text:match "%d[%d.]+" end
+  end
+  if baseline then list[#list + 1] = "the baseline is " .. (options.against ~= "" and baseline or BASELINE) end
+  return table.concat(list, "; ")
 end
 
 kit.main({
-  { "puts", puts }, { "plot", curves }, { "gets", gets }, { "keys", keys }, { "memory", memory }, { "small", small },
-  { "restart", function() restarts(900000, { start = { max = 1 } }) end },
-  { "large", function() restarts(5000000, { start = { max = 4 }, join = { max = 8 }, stop = { max = 1 } }) end },
-  { "failover", failover }, { "handlers", handlers }, { "faults", bad_handlers }, { "queue", queue },
+  { "loops", state }, { "instructions", instructions }, { "pipelined", pipelined }, { "puts", puts },
+  { "http", http }, { "values", values }, { "latency", latency },
+  { "pgbench", function() transactions("this,baseline,postgres", kit.shrunk(10), { min = 18 }) end },
+  { "pgbench100", function() transactions("this,postgres", kit.shrunk(100)) end },
 }, function()
-  print(("%s. Medians of %d rounds of %g s. Clients are %s.\n"):format(kit.machine(), options.rounds, options.seconds,
-    options.leader and "connected to the leader" or "spread over the nodes"))
-  for _, name in ipairs(kit.split "etcd,redis") do
-    local variant = VARIANTS[name]
-    if variant and variant.uses then
-      print(("- %s: %s"):format(variant.title, variant.uses))
-    end
-  end
-  kit.markdown(targets)
-  kit.markdown(details)
+  print(("%s. Medians of %d alternating rounds of %g s.\n%s"):format(kit.machine(), options.rounds, options.seconds,
+    versions()))
+  kit.markdown(rows)
+  for _, text in ipairs(notes) do print("\n" .. text) end
 end)

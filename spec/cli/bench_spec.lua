@@ -2,6 +2,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local kit = require "scripts.bench.kit"
+local pgbench = require "scripts.bench.pgbench"
 local shell = require "support.shell"
 local systems = require "scripts.bench.systems"
 
@@ -18,9 +19,49 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
+  it("judge each target beside a baseline", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(0, run("targets", folder, "--only=loops,pipelined,puts,http,values,latency,pgbench " ..
+        "--without=etcd,redis,postgres --against=" .. cluster.program))
+      local judged = 0
+      local pattern = "\n|[^|]+|[^|]+|[^|]+| ([%d.]+)x[ |]+[%d.]+x[ |]+(%S+) ([%d.]+)x[ |]+(%a+)"
+      for ratio, sign, target, reached in text:gsub("(%d),(%d)", "%1%2"):gmatch(pattern) do
+        judged = judged + 1
+        if ratio ~= target then -- rounded
+          assert.equal((tonumber(ratio) > tonumber(target)) == (sign == "≥") and "yes" or "no", reached, text)
+        end
+      end
+      assert.equal(12, judged, text)
+      assert.matches("\n| pgbench's[^|]+| [%d,.]+[ |]+≥ 18x[ |]+not measured", text)
+    end)
+  end)
+
+  it("keep the other figures if a system fails", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(1, run("targets", folder, "--only=pipelined --against=/bin/false"))
+      assert.matches("\n| pipelined[^|]+| [%d,.]+[ |]+≥ 1.6x[ |]+not measured.*Error: baseline failed", text)
+    end)
+  end)
+
+  for name, test in pairs { moonclave = cluster.it, postgres = pgbench.programs and cluster.it or pending } do
+    test("find pgbench's transactions in " .. name .. ", and notice if some are missing", function()
+      local c <close> = pgbench[name](2, { flags = {} })
+      c.load()
+      local count = c.transact(4, 0.1).count
+      pgbench.verify(c, 2, count)
+      assert.matches("the history has %d+ rows", select(2, pcall(pgbench.verify, c, 2, 1 << 40)))
+      local sum = c.sum
+      function c.sum(table_name, column)
+        local total, rows = sum(table_name, column)
+        return table_name == "tellers" and total + 1 or total, rows
+      end
+      assert.matches("the tellers have", select(2, pcall(pgbench.verify, c, 2, count)))
+    end)
+  end
+
   it("compare every section with its target, draw the plot, and leave no data", function()
     cluster.in_folder(function(folder)
-      local text = expect.exit(0, run("targets", folder, ("--kills=1 --without=etcd,redis --plot=%s"):format(
+      local text = expect.exit(0, run("overview", folder, ("--kills=1 --without=etcd,redis --plot=%s"):format(
         shell.quote(folder .. "/puts.svg"))))
       for _, title in ipairs { "comparing states against not", "at 200 keys against 1",
         "memory per item", "100 items: start", "180 items: start", "a node has ended", "fourth node", "kill %-9" } do
@@ -55,7 +96,7 @@ describe("the benchmarks #extra", function()
   it("compare examples/redis with Redis, and account for each job while a leader is killed", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("redis", folder, "--only=pipelined-get,bullmq,pipelined-bullmq"))
-      assert.equal(3, select(2, text:gsub("| ≥ 0%.%dx | %a+ +| [%d.]+x +| [%d.]+x +|", "")), text)
+      assert.equal(3, select(2, text:gsub("| [%d.]+x +| [%d.]+ to [%d.]+ +| [%d.]+x +| [%d.]+x +|", "")), text)
       assert.matches("never done%*%* +| 0 ", expect.exit(0, run("jobs", folder, "--only=moonclave")))
     end)
   end)
@@ -76,7 +117,7 @@ describe("the benchmarks #extra", function()
   local with_redis = shell.has "redis-server" and it or pending
   with_redis("take every job through the queues of Moonclave and Redis", function()
     cluster.in_folder(function(folder)
-      local text = expect.exit(0, run("targets", folder, "--only=queue"))
+      local text = expect.exit(0, run("overview", folder, "--only=queue"))
       assert.matches("jobs, 256 clients, against one Redis with the same work[ |]+[%d.]+x[ |]+≥ 0.8x", text)
       assert.matches("against bare LPUSH", text)
     end)

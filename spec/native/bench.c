@@ -2,9 +2,11 @@
  * native.bench: what scripts/bench needs from C.
  *
  *   resp, grpc                 protocols for moonclave.load, so that Redis and etcd get the same load generator
+ *   random_json                a protocol for moonclave.load: HTTP, with new random numbers in each body
  *   resp_job, rpc_job          jobs for moonclave.load
  *   processor_seconds(pid)     user and system time of a process, with all its threads
  */
+#include "base/random.h"
 #include "bindings/common/fields.h"
 #include "net/load.h"
 
@@ -104,6 +106,43 @@ static ptrdiff_t grpc_scan(struct mp_scan *scan, struct slice bytes, struct load
     return 0;
 }
 
+/* ---- HTTP with random arguments ---- */
+
+static struct random numbers;
+
+/* The request ends with a flat JSON object. Each <MIN MAX> in it becomes a number of that range, padded with spaces. */
+static void json_stamp(uint8_t *request, uint32_t id, uint32_t serial)
+{
+    (void)id;
+    (void)serial;
+    for (char *at = (char *)request; *at != '}'; at++) {
+        if (*at != '<') continue;
+        char *start = at;
+        long min = strtol(at + 1, &at, 10);
+        long max = strtol(at, &at, 10);
+        long number = min + (long)random_below(&numbers, (uint64_t)(max - min + 1));
+        char *digit = at + 1;
+        memset(start, ' ', (size_t)(digit - start));
+        for (long rest = labs(number); rest > 0 || digit > at; rest /= 10) *--digit = (char)('0' + rest % 10);
+        if (number < 0) *--digit = '-';
+    }
+}
+
+static ptrdiff_t http_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
+{
+    static const char name[] = "\ncontent-length:";
+    (void)scan;
+    const char *head = (const char *)bytes.data;
+    const char *end = bytes.size > 0 ? memmem(head, bytes.size, "\r\n\r\n", 4) : NULL;
+    if (end == NULL) return 0;
+    const char *length = memmem(head, (size_t)(end - head), name, sizeof name - 1);
+    if (length == NULL) return -1;
+    size_t size = (size_t)(end + 4 - head) + strtoul(length + sizeof name - 1, NULL, 10);
+    const char *status = head + strlen("HTTP/1.1 ");
+    *answer = (struct load_answer){.failed = status[0] != '2', .code = {status[0], status[1], status[2]}};
+    return size <= bytes.size ? (ptrdiff_t)size : 0;
+}
+
 /* ---- the module ---- */
 
 static int processor_seconds(lua_State *L)
@@ -122,13 +161,17 @@ __attribute__((visibility("default"))) int luaopen_native_bench(lua_State *L)
     static struct load_protocol resp = {.scan = resp_scan};
     static struct load_protocol grpc = {
         .greeting = {preface, sizeof preface - 1}, .stamp = grpc_stamp, .scan = grpc_scan};
+    static struct load_protocol random_json = {.stamp = json_stamp, .scan = http_scan};
     static struct load_job resp_job = {.receipt = resp_receipt}, rpc_job = {.receipt = rpc_receipt};
     static const luaL_Reg functions[] = {{"processor_seconds", processor_seconds}, {NULL, NULL}};
+    random_init(&numbers, (uint64_t)time(NULL));
     luaL_newlib(L, functions);
     lua_pushlightuserdata(L, &resp);
     lua_setfield(L, -2, "resp");
     lua_pushlightuserdata(L, &grpc);
     lua_setfield(L, -2, "grpc");
+    lua_pushlightuserdata(L, &random_json);
+    lua_setfield(L, -2, "random_json");
     lua_pushlightuserdata(L, &resp_job);
     lua_setfield(L, -2, "resp_job");
     lua_pushlightuserdata(L, &rpc_job);

@@ -1,0 +1,175 @@
+-- pgbench's TPC-B-like transaction on Moonclave and on Postgres. Each system is a cluster of spec/support/cluster.lua,
+-- not yet started, with these additions:
+--   load()                       starts the nodes, and fills the tables
+--   transact(clients, seconds)   runs transactions, and returns { count, rate }
+--   sum(table, column)           returns the sum of a column, and the number of rows
+local cluster = require "support.cluster"
+local kit = require "scripts.bench.kit"
+local native = require "native.bench"
+local shell = require "support.shell"
+local systems = require "scripts.bench.systems"
+local uv = require "luv"
+
+local M = {}
+local ACCOUNTS, TELLERS = 100000, 10 -- for each unit of the scale
+
+-- Raises unless all accounts exist, the history has at least `count` rows, and all balances agree with the history.
+function M.verify(c, scale, count)
+  local total, transactions = c.sum("history", "delta")
+  assert(transactions >= count, ("the history has %d rows after %d transactions"):format(transactions, count))
+  for name, wanted in pairs { accounts = ACCOUNTS * scale, tellers = TELLERS * scale, branches = scale } do
+    local sum, rows = c.sum(name, "balance")
+    assert(rows == wanted, ("there are %d %s instead of %d"):format(rows, name, wanted))
+    assert(sum == total, ("the %s have %d, but the history has %d"):format(name, sum, total))
+  end
+end
+
+-- ---- Moonclave ----
+
+-- options: flags, program.
+function M.moonclave(scale, options)
+  local c = systems.moonclave { app = "scripts/bench/tpcb", program = options.program,
+    flags = { "--state-bytes-max=0", table.unpack(options.flags) } }
+  local function call(path, body)
+    local answer = assert(c:http(c:leader(), "POST", path .. "?timeout=60", body))
+    assert(answer.status == 200, answer.body)
+    return answer.body
+  end
+  c.protocol, c.over_http = native.random_json, true
+  function c.requests(key) -- the load generator needs a key in each request, and the node ignores this header
+    local body = ('{"account":<1 %d>,"teller":<1 %d>,"branch":<1 %d>,"delta":<-5000 5000>}'):format(ACCOUNTS * scale,
+      TELLERS * scale, scale)
+    return (systems.http("POST", "/v1/command/transact", body):gsub("\r\n", "\r\nx-key: " .. key .. "\r\n", 1))
+  end
+  function c.load()
+    c:start()
+    for _ = 1, scale do call("/v1/command/add_branch", "{}") end
+    kit.settle(c)
+  end
+  function c.transact(clients, seconds)
+    return kit.measure(c, { clients = clients, keys = 1, size = 0, seconds = seconds })
+  end
+  function c.sum(name, column)
+    local total, rows = 0, 0
+    repeat
+      local after = rows
+      local sum, last = call("/v1/query/sum", ('{"table":"%s","column":"%s","after":%d}'):format(name, column, after))
+        :match "^%[(%-?%d+),(%d+)%]"
+      total, rows = total + sum, tonumber(last)
+    until rows == after
+    return total, rows
+  end
+  return c
+end
+
+-- ---- Postgres ----
+
+-- The buffers hold all data, and no checkpoint begins during the run. A commit waits for the faster standby's disk.
+local SETTINGS = [[
+listen_addresses = '127.0.0.1'
+unix_socket_directories = ''
+shared_buffers = %dMB
+max_wal_size = 16GB
+checkpoint_timeout = 1h
+synchronous_standby_names = 'ANY 1 (*)'
+]]
+
+local PROCEDURE = [[
+CREATE PROCEDURE transact(account int, teller int, branch int, amount int, OUT balance int) LANGUAGE plpgsql AS $$
+BEGIN
+  UPDATE pgbench_accounts SET abalance = abalance + amount WHERE aid = account RETURNING abalance INTO balance;
+  UPDATE pgbench_tellers SET tbalance = tbalance + amount WHERE tid = teller;
+  UPDATE pgbench_branches SET bbalance = bbalance + amount WHERE bid = branch;
+  INSERT INTO pgbench_history (tid, bid, aid, delta, mtime) VALUES (teller, branch, account, amount, now());
+END $$]]
+
+local SCRIPT = [[
+\set account random(1, 100000 * :scale)
+\set teller random(1, 10 * :scale)
+\set branch random(1, :scale)
+\set delta random(-5000, 5000)
+CALL transact(:account, :teller, :branch, :delta, NULL);
+]]
+
+-- The folder of the newest programs of Debian's packages, or nil.
+M.programs = shell.output "ls -dv /usr/lib/postgresql/*/bin/postgres 2>/dev/null":match "([^\n]+/)postgres\n$"
+
+-- Returns the program and the arguments that run a program of Postgres. The server refuses to run as root.
+local function command(name, ...)
+  local program = assert(M.programs, "Postgres is not installed: run scripts/deps --bench") .. name
+  if uv.getuid() ~= 0 then return program, { ... } end
+  return "setpriv", { "--reuid=nobody", "--regid=nogroup", "--clear-groups", program, ... }
+end
+
+local function run(...)
+  local program, arguments = command(...)
+  return kit.output(cluster.process(program, arguments, { cwd = "/" }))
+end
+
+-- n1 is the primary, and the other two nodes are its standbys.
+function M.postgres(scale)
+  local c = cluster.new { wrap = function(c, name)
+    return command("postgres", "-D", c.nodes[name].data, "-p", tostring(c.nodes[name].port))
+  end }
+  local function address(name) return ("host=127.0.0.1 port=%d user=postgres"):format(c.nodes[name].port) end
+  local function sql(text, name) return run("psql", "-XAtc", text, address(name or "n1")) end
+  local function wait_for_standbys()
+    kit.time_until("both standbys have caught up", kit.now(), function()
+      return sql "SELECT count(*) FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn()" == "2\n"
+    end)
+    kit.settle(c)
+  end
+  local script, close = c.folder .. "/transact.sql", c.close
+
+  function c:ready(name)
+    assert(not self.nodes[name].process.exited, self:log(name))
+    return self:log(name):find "ready to accept"
+  end
+  function c.load()
+    if uv.getuid() == 0 then
+      shell.must("chown nobody %s", shell.quote(c.folder))
+      assert(shell.run("runuser -u nobody -- test -w %s", shell.quote(c.folder)) == 0,
+        "Postgres runs as the user nobody, who cannot reach " .. c.folder .. ": choose another --folder")
+    end
+    local data = c.nodes.n1.data
+    run("initdb", "--username=postgres", "--auth=trust", "--locale=C", "--no-sync", data)
+    cluster.write_file(data .. "/postgresql.auto.conf", SETTINGS:format(128 + 20 * scale))
+    cluster.write_file(script, SCRIPT)
+    shell.must("chmod a+r %s", shell.quote(script))
+    c:start "n1"
+    for _, name in ipairs(c:others "n1") do
+      run("pg_basebackup", "-d", address "n1", "-D", c.nodes[name].data, "--write-recovery-conf", "--checkpoint=fast",
+        "--create-slot", "--slot=" .. name, "--no-sync")
+      c:start(name)
+    end
+    run("pgbench", "--initialize", "--quiet", "--scale=" .. scale, address "n1")
+    sql(PROCEDURE)
+    sql "CREATE EXTENSION pg_prewarm; SELECT pg_prewarm('pgbench_accounts'), pg_prewarm('pgbench_accounts_pkey')"
+    wait_for_standbys()
+    shell.must "sync"
+  end
+  function c.transact(clients, seconds)
+    local text = run("pgbench", "--no-vacuum", "--protocol=prepared", "--file=" .. script, "--scale=" .. scale,
+      "--client=" .. clients, "--time=" .. math.ceil(seconds), address "n1")
+    wait_for_standbys()
+    return { count = tonumber(text:match "actually processed: (%d+)"), rate = tonumber(text:match "tps = ([%d.]+)") }
+  end
+  function c.sum(name, column) -- pgbench calls the balances abalance, tbalance and bbalance
+    local prefix = column == "balance" and name:sub(1, 1) or ""
+    local sum, rows = sql(("SELECT sum(%s%s), count(*) FROM pgbench_%s"):format(prefix, column, name), "n2")
+      :match "^(%-?%d+)|(%d+)"
+    return tonumber(sum), tonumber(rows)
+  end
+  function c:close() -- SIGKILL would leave shared memory behind
+    for _, node in pairs(self.nodes) do
+      if node.process then
+        cluster.signal(node.process, "sigquit")
+        cluster.wait(node.process)
+      end
+    end
+    close(self)
+  end
+  return c
+end
+
+return M
