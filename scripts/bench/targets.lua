@@ -154,11 +154,12 @@ local function state()
       end
       results[build], results[build == "this" and against or "baseline " .. against] = own, other
     end
-    row("processor ms: " .. title:format(kit.number(records)), results, "ms", against, { max = max })
+    row("processor ms: " .. title:format(kit.number(records)), results, "ms", against, max and { max = max })
   end
   for _, loop in ipairs {
     { "sum", "sum a field of %s records", 1.5 }, { "add", "add 1 to that field in each", 3 },
     { "read", "read each by key", 1.3 }, { "append", "append %s numbers", 5 },
+    { "sum_list", "sum a field of a list of %s records" },
   } do
     loop_row(loop[2], loop[1], "plain Lua", loop[1], "plain_s", loop[3])
   end
