@@ -7,7 +7,7 @@
  * contain only text, so text in the form of the declared number or boolean is converted. All arguments are optional,
  * and null means missing, except for the type "any". Commands without a declaration take any arguments.
  *
- * The declarations are kept as msgpack, which has them in order. So every node reports the same of several mistakes.
+ * Of several mistakes in a call, every node reports the same: the first by name, and wrong types before unknown names.
  */
 #include "script/fsm/internal.h"
 
@@ -71,14 +71,25 @@ static const struct type *type_of(struct slice name)
     return NULL;
 }
 
-/* Gives the value on top this type. Returns false if that is not possible. */
+/* Pushes the value on top with this type, or nil for null. Returns false if that is not possible. */
 static bool convert(lua_State *L, const struct type *type)
 {
-    if (!type->wanted || lua_type(L, -1) == type->accepted) return true;
-    struct slice text = lua_type(L, -1) == LUA_TSTRING ? value_text(L, -1) : slice_text("");
-    if (!type->convert || !type->convert(L, text)) return false;
-    lua_remove(L, -2);
-    return true;
+    if (value_is_null(L, -1)) {
+        lua_pushnil(L);
+        return true;
+    }
+    return type->convert && type->convert(L, lua_type(L, -1) == LUA_TSTRING ? value_text(L, -1) : slice_text(""));
+}
+
+/* An element of fsm->arguments. The arguments of a function are in the order of their names. */
+struct argument {
+    struct slice name; /* borrowed from fsm->types */
+    const struct type *type;
+};
+
+static const struct argument *argument_at(const struct fsm *fsm, size_t position)
+{
+    return (const struct argument *)(const void *)fsm->arguments.data + position;
 }
 
 /* Reads the head of a map of names. An empty table was encoded as an array. */
@@ -92,16 +103,24 @@ static bool read_names(struct mp_reader *reader, uint32_t *count)
 
 /* ---- while the app loads ---- */
 
-static void check_declaration(lua_State *L, struct slice name, struct slice fields)
+/* A declaration holds for the command and for the query of its name. */
+static void take_declaration(lua_State *L, struct slice name, struct slice fields)
 {
-    const struct fsm *fsm = fsm_of(L);
+    struct fsm *fsm = fsm_of(L);
+    struct fsm_function *functions[] = {fsm_find(&fsm->commands, name), fsm_find(&fsm->queries, name)};
     struct mp_reader reader = mp_reader_of(fields);
     struct slice field, type;
     uint32_t count = 0;
     const char *text = value_push_text(L, name);
-    if (!fsm_has_command(fsm, name) && !fsm_has_query(fsm, name))
+    if (!functions[0] && !functions[1])
         luaL_error(L, "fsm.lua: arguments.%s: there is no command and no query of that name", text);
     if (!read_names(&reader, &count)) luaL_error(L, "fsm.lua: arguments.%s must be a table of names and types", text);
+    for (size_t i = 0; i < 2; i++) {
+        if (!functions[i]) continue;
+        functions[i]->is_declared = true;
+        functions[i]->first_argument = fsm->arguments.size / sizeof(struct argument);
+        functions[i]->argument_count = count;
+    }
     for (; count > 0; count--) {
         const char *name_of_field = "?";
         bool named = mp_read_string(&reader, &field);
@@ -112,6 +131,7 @@ static void check_declaration(lua_State *L, struct slice name, struct slice fiel
                        "\"string\" or \"table\"",
                        text, name_of_field);
         }
+        buffer_append(&fsm->arguments, &(struct argument){field, type_of(type)}, sizeof(struct argument));
         lua_pop(L, 1);
     }
     lua_pop(L, 1);
@@ -129,7 +149,7 @@ void fsm_take_arguments(lua_State *L, int module)
     bool good = read_names(&reader, &count);
     for (; good && count > 0; count--) {
         good = mp_read_string(&reader, &name) && mp_skip(&reader, &fields);
-        if (good) check_declaration(L, name, fields);
+        if (good) take_declaration(L, name, fields);
     }
     if (!good) luaL_error(L, "fsm.lua: `arguments` is a table of tables: { NAME = { ARGUMENT = \"integer\" } }");
 }
@@ -157,71 +177,78 @@ static const char *push_shown(lua_State *L)
     return lua_pushfstring(L, "the text \"%s\"%s", value_push_text(L, shown), shown.size < text.size ? "..." : "");
 }
 
-/* Returns the error for the first unknown name in sorted order, which is the same on every node. */
-static const char *find_unknown(lua_State *L, const char *name, struct slice fields)
+/* Returns the error for an argument of the wrong type. The arguments are on top. */
+static const char *explain_type(lua_State *L, const struct fsm_function *function, const struct argument *argument)
 {
-    int arguments = lua_gettop(L);
-    struct mp_reader reader = mp_reader_of(fields);
-    struct slice field, ignored;
-    const char *first = NULL;
-    uint32_t count;
-    lua_pushnil(L);
-    for (; lua_next(L, arguments); lua_pop(L, 1)) {
-        const char *text = lua_type(L, -2) == LUA_TSTRING ? lua_tostring(L, -2) : "without a name";
-        if (mp_map_get(fields, text, &ignored)) continue;
-        if (!first || strcmp(text, first) < 0) first = text;
-    }
-    if (!read_names(&reader, &count) || count == 0)
-        return lua_pushfstring(L, "%s takes no arguments, and got '%s'", name, first);
+    const char *text = value_push_text(L, argument->name);
+    lua_pushvalue(L, -1);
+    lua_rawget(L, -3);
+    const char *shown = push_shown(L);
+    return lua_pushfstring(L, "%s: the argument '%s' must be %s, not %s", value_push_text(L, function->name), text,
+                           argument->type->wanted, shown);
+}
+
+static const char *explain_unknown(lua_State *L, const struct fsm_function *function, const char *unknown)
+{
+    const char *name = value_push_text(L, function->name);
+    const size_t count = function->argument_count;
+    if (count == 0) return lua_pushfstring(L, "%s takes no arguments, and got '%s'", name, unknown);
     luaL_Buffer list;
     luaL_buffinit(L, &list);
-    for (uint32_t i = 0; i < count && mp_read_string(&reader, &field) && mp_skip(&reader, &ignored); i++) {
+    for (size_t i = 0; i < count; i++) {
+        struct slice field = argument_at(fsm_of(L), function->first_argument + i)->name;
         if (i > 0) luaL_addstring(&list, i + 1 == count ? " and " : ", ");
         luaL_addlstring(&list, (const char *)field.data, field.size);
     }
     luaL_pushresult(&list);
-    return lua_pushfstring(L, "%s has no argument '%s': it takes %s", name, first, lua_tostring(L, -1));
+    return lua_pushfstring(L, "%s has no argument '%s': it takes %s", name, unknown, lua_tostring(L, -1));
 }
 
-/* Checks and converts the arguments on top. Returns what is wrong, or null. */
-static const char *convert_all(lua_State *L, const char *name, struct slice fields)
+static const struct argument *find_argument(const struct fsm *fsm, const struct fsm_function *function,
+                                            struct slice name)
 {
-    int arguments = lua_gettop(L);
-    struct mp_reader reader = mp_reader_of(fields);
-    struct slice field, type;
-    uint32_t count, known = 0, given = (uint32_t)value_count_keys(L, arguments);
-    if (!read_names(&reader, &count)) return NULL;
-    while (known < given && mp_read_string(&reader, &field) && mp_read_string(&reader, &type)) {
-        const char *text = value_push_text(L, field);
-        lua_pushvalue(L, -1);
-        if (lua_rawget(L, arguments) == LUA_TNIL) {
-            lua_pop(L, 2);
-            continue;
-        }
-        const struct type *wanted = type_of(type);
-        if (wanted->wanted && value_is_null(L, -1)) {
-            given--;
-            lua_pop(L, 1);
-            lua_pushnil(L);
-        } else if (convert(L, wanted)) {
-            known++;
-        } else {
-            const char *shown = push_shown(L);
-            return lua_pushfstring(L, "%s: the argument '%s' must be %s, not %s", name, text, wanted->wanted, shown);
-        }
-        lua_rawset(L, arguments);
+    for (size_t i = 0; i < function->argument_count; i++) {
+        const struct argument *argument = argument_at(fsm, function->first_argument + i);
+        if (slice_equal(argument->name, name)) return argument;
     }
-    budget_charge(L, given);
-    return given == known ? NULL : find_unknown(L, name, fields);
+    return NULL;
 }
 
-const char *fsm_push_declared_arguments(lua_State *L, const char *name, struct slice bytes)
+/* Checks and converts the arguments on top. Returns what is wrong, or null. The order of the walk differs between
+ * nodes, so it goes on after a mistake. */
+static const char *convert_all(lua_State *L, const struct fsm_function *function)
 {
-    struct slice fields;
-    bool declared = mp_map_get(fsm_types(fsm_of(L)), name, &fields);
-    if (!fsm_push_arguments(L, bytes, declared))
+    const int arguments = lua_gettop(L);
+    const struct argument *wrong = NULL;
+    const char *unknown = NULL;
+    uint64_t given = 0;
+    for (lua_pushnil(L); lua_next(L, arguments); lua_settop(L, arguments + 1), given++) {
+        const bool named = lua_type(L, -2) == LUA_TSTRING;
+        const struct slice name = named ? value_text(L, -2) : slice_text("without a name");
+        const struct argument *argument = named ? find_argument(fsm_of(L), function, name) : NULL;
+        if (!argument) {
+            if (!unknown || strcmp((const char *)name.data, unknown) < 0) unknown = (const char *)name.data;
+        } else if (!argument->type->wanted || lua_type(L, -1) == argument->type->accepted) {
+            continue;
+        } else if (convert(L, argument->type)) {
+            lua_copy(L, -3, -2);
+            lua_rawset(L, arguments);
+        } else if (!wrong || argument < wrong) {
+            wrong = argument;
+        }
+    }
+    if (wrong) return explain_type(L, function, wrong);
+    budget_charge(L, given);
+    return unknown ? explain_unknown(L, function, unknown) : NULL;
+}
+
+const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function *function, struct slice bytes)
+{
+    if (!fsm_push_arguments(L, bytes, function->is_declared))
         return "the arguments are nested too deep, or a key is not a string or an integer";
-    if (!declared) return NULL;
-    if (lua_istable(L, -1)) return convert_all(L, name, fields);
-    return lua_pushfstring(L, "%s takes named arguments, in a table, not a %s", name, luaL_typename(L, -1));
+    if (!function->is_declared) return NULL;
+    if (lua_istable(L, -1)) return convert_all(L, function);
+    const char *type = luaL_typename(L, -1);
+    return lua_pushfstring(L, "%s takes named arguments, in a table, not a %s", value_push_text(L, function->name),
+                           type);
 }

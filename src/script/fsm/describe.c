@@ -41,8 +41,8 @@ static void note_functions(lua_State *L, int functions, const char *kind)
 /* fsm_about cannot ask the VM, which may be running in the background then. */
 void fsm_note_places(lua_State *L)
 {
-    note_functions(L, fsm_of(L)->commands, "commands");
-    note_functions(L, fsm_of(L)->queries, "queries");
+    note_functions(L, fsm_of(L)->command_table, "commands");
+    note_functions(L, fsm_of(L)->query_table, "queries");
 }
 
 /* find("commands" or "queries", name) -> the text of the function's file, its first and last line, the name of its

@@ -141,6 +141,9 @@ void fsm_free(struct fsm *fsm)
     buffer_deinit(&fsm->fired);
     buffer_deinit(&fsm->path);
     buffer_deinit(&fsm->carried);
+    buffer_deinit(&fsm->arguments);
+    memory_free(fsm->commands.all);
+    memory_free(fsm->queries.all);
     memory_free(fsm->handles);
     memory_free(fsm);
 }
@@ -259,16 +262,15 @@ static int run_named(lua_State *L)
     struct fsm *fsm = call->fsm;
     bool query = fsm->mode == FSM_QUERY;
     fsm->denied = call->denied;
-    value_push_text(L, call->name);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, query ? fsm->queries : fsm->commands);
-    lua_pushvalue(L, 2);
-    if (!fsm->loaded || lua_rawget(L, 3) != LUA_TFUNCTION) {
-        lua_pushfstring(L, "the app has no %s '%s'", query ? "query" : "command", lua_tostring(L, 2));
+    const struct fsm_function *function = fsm_find(query ? &fsm->queries : &fsm->commands, call->name);
+    if (!fsm->loaded || !function) {
+        lua_pushfstring(L, "the app has no %s '%s'", query ? "query" : "command", value_push_text(L, call->name));
         return refuse(call, ERROR_NO_SUCH_COMMAND, lua_tostring(L, -1));
     }
+    lua_rawgeti(L, LUA_REGISTRYINDEX, function->reference);
     fsm_push_table(fsm, state_root(fsm->state));
     fsm_check_unpacked(L, call->arguments);
-    const char *objection = fsm_push_declared_arguments(L, lua_tostring(L, 2), call->arguments);
+    const char *objection = fsm_push_declared_arguments(L, function, call->arguments);
     if (objection) return refuse(call, ERROR_BAD_REQUEST, objection);
     fsm_push_context(L);
     if (call->has_database) lua_pushinteger(L, call->database);

@@ -32,6 +32,19 @@ struct fsm_postponed {
     uint64_t bytes; /* The size of the state before the timer was taken from the queue. */
 };
 
+/* A command or a query of the app. */
+struct fsm_function {
+    struct slice name;                     /* borrowed from fsm->names; must be the first field, for fsm_find */
+    int reference;                         /* in the registry */
+    bool is_declared;                      /* It has a row in fsm.arguments. */
+    size_t first_argument, argument_count; /* Its part of fsm->arguments. */
+};
+
+struct fsm_functions {
+    struct fsm_function *all; /* sorted for fsm_find */
+    size_t count;
+};
+
 struct fsm {
     struct budget budget; /* must be the first field, for budget_of */
     struct settings settings;
@@ -50,17 +63,18 @@ struct fsm {
     struct machine_entry entry; /* The entry that is being applied, or was applied last. */
     struct machine_peaks peaks;
     struct random random;
-    struct slice bundle;            /* The bundle, while it is being loaded. */
-    struct buffer scratch;          /* A temporary buffer, which a Lua error cannot leak. */
-    struct buffer traceback;        /* The traceback of the last error. */
-    struct buffer names;            /* What fsm_names returns. */
-    size_t commands_at, queries_at; /* The offsets of the two lists in `names`. */
-    struct buffer types;            /* What fsm_types returns. */
-    struct buffer redis;            /* What fsm_redis_rows returns. */
-    struct buffer published;        /* The channels and messages of the running command, as msgpack. */
-    struct buffer unsent;           /* The same of committed commands, until the call in the background has ended. */
-    struct buffer logged;           /* The lines of a command that may be interrupted. Each ends with a zero. */
-    struct buffer places;           /* Where the commands and queries are defined (describe.c). */
+    struct slice bundle;     /* The bundle, while it is being loaded. */
+    struct buffer scratch;   /* A temporary buffer, which a Lua error cannot leak. */
+    struct buffer traceback; /* The traceback of the last error. */
+    struct buffer names;     /* What fsm_names returns. */
+    struct fsm_functions commands, queries;
+    struct buffer arguments; /* An array of all declared arguments (arguments.c). */
+    struct buffer types;     /* What fsm_types returns. */
+    struct buffer redis;     /* What fsm_redis_rows returns. */
+    struct buffer published; /* The channels and messages of the running command, as msgpack. */
+    struct buffer unsent;    /* The same of committed commands, until the call in the background has ended. */
+    struct buffer logged;    /* The lines of a command that may be interrupted. Each ends with a zero. */
+    struct buffer places;    /* Where the commands and queries are defined (describe.c). */
     const struct fsm_subscriber *subscriber;
     struct slice denied; /* The running call's ctx.denied. */
     struct fsm_handle *handles;
@@ -76,7 +90,7 @@ struct fsm {
     struct buffer path, carried; /* Temporary buffers of expiry.c. */
     struct state_table *detached; /* The expiries of tables that are outside the tree, or null. */
     /* References in the registry; 0: none. */
-    int handle_anchors, handle_metatable, context, commands, queries, migrate, modules;
+    int handle_anchors, handle_metatable, context, command_table, query_table, migrate, modules;
     int lua51_slots[11]; /* enum lua51_slot */
     int64_t version;     /* The app's version, or 0. */
     void (*log)(void *context, const char *text);
@@ -160,13 +174,14 @@ void fsm_take_successor(struct fsm *fsm); /* Replaces the VM by its successor, i
 /* ---- load.c ---- */
 int fsm_load_app(lua_State *L);
 void fsm_clear_names(struct fsm *fsm); /* Empties the lists of commands, queries and types. */
+struct fsm_function *fsm_find(const struct fsm_functions *functions, struct slice name); /* null: there is none. */
 
 /* ---- arguments.c ---- */
 void fsm_take_arguments(lua_State *L, int module); /* Checks and keeps module.arguments. Raises. */
 /* Pushes one msgpack value as arguments; nothing and nil become an empty table. false: Lua cannot hold the value. */
 bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls);
 /* Pushes the arguments of a command or query, as its declaration wants them. Returns null, or what is wrong. */
-const char *fsm_push_declared_arguments(lua_State *L, const char *name, struct slice bytes);
+const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function *function, struct slice bytes);
 
 /* ---- errors.c ---- */
 #define FSM_MESSAGE_MAX 4096 /* bytes of an error's text in a reply */

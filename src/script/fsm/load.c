@@ -4,35 +4,39 @@
  */
 #include "script/fsm/internal.h"
 
+#include "base/memory.h"
 #include "base/suggest.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
 #include "script/values.h"
 
 #include <assert.h>
+#include <stdlib.h>
 
-/* ---- names, kept as the bytes that fsm_names gives ---- */
+/* ---- names ---- */
 
-static bool has(const struct fsm *fsm, size_t list_at, struct slice name)
+/* Shorter names come first, so that most comparisons read no bytes. */
+static inline int compare_names(const void *a, const void *b)
 {
-    struct mp_reader reader = mp_reader_of(fsm_names(fsm));
-    uint32_t count = 0;
-    reader.at += list_at;
-    mp_read_array(&reader, &count);
-    for (struct slice found; count > 0 && mp_read_string(&reader, &found); count--) {
-        if (slice_equal(found, name)) return true;
-    }
-    return false;
+    const struct slice *first = a, *second = b;
+    if (first->size != second->size) return first->size < second->size ? -1 : 1;
+    return slice_compare(*first, *second);
+}
+
+struct fsm_function *fsm_find(const struct fsm_functions *functions, struct slice name)
+{
+    if (functions->count == 0) return NULL;
+    return bsearch(&name, functions->all, functions->count, sizeof *functions->all, compare_names);
 }
 
 bool fsm_has_command(const struct fsm *fsm, struct slice name)
 {
-    return has(fsm, fsm->commands_at, name);
+    return fsm_find(&fsm->commands, name) != NULL;
 }
 
 bool fsm_has_query(const struct fsm *fsm, struct slice name)
 {
-    return has(fsm, fsm->queries_at, name);
+    return fsm_find(&fsm->queries, name) != NULL;
 }
 
 struct slice fsm_types(const struct fsm *fsm)
@@ -51,11 +55,11 @@ void fsm_clear_names(struct fsm *fsm)
     buffer_clear(&fsm->types);
     buffer_clear(&fsm->redis);
     buffer_clear(&fsm->places);
+    buffer_clear(&fsm->arguments);
+    fsm->commands.count = fsm->queries.count = 0;
     struct mp_map map = mp_map_begin(&fsm->names);
-    fsm->commands_at = mp_put(&map, "commands")->size;
-    mp_write_array(&fsm->names, 0);
-    fsm->queries_at = mp_put(&map, "queries")->size;
-    mp_write_array(&fsm->names, 0);
+    mp_write_array(mp_put(&map, "commands"), 0);
+    mp_write_array(mp_put(&map, "queries"), 0);
     mp_write_map(&fsm->types, 0);
 }
 
@@ -135,15 +139,35 @@ static int take_functions(lua_State *L, int module, const char *name)
     return luaL_ref(L, LUA_REGISTRYINDEX);
 }
 
+/* Lists the functions of a table from take_functions, whose names are under `kind` in fsm->names. */
+static void list_functions(lua_State *L, int table, const char *kind, struct fsm_functions *functions)
+{
+    struct mp_reader names;
+    uint32_t count = mp_get_array(fsm_names(fsm_of(L)), kind, &names);
+    functions->all = memory_resize(functions->all, count, sizeof *functions->all);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, table);
+    for (uint32_t i = 0; i < count; i++) {
+        struct slice name;
+        mp_read_string(&names, &name);
+        value_push_text(L, name);
+        lua_rawget(L, -2);
+        functions->all[i] = (struct fsm_function){.name = name, .reference = luaL_ref(L, LUA_REGISTRYINDEX)};
+    }
+    lua_pop(L, 1);
+    qsort(functions->all, count, sizeof *functions->all, compare_names);
+    functions->count = count;
+}
+
 /* Freezes all that the app can reach. Only commands and queries are certain to run later, so only they are searched
  * for assignments that would fail then. */
 static void freeze(lua_State *L, int module)
 {
     const struct fsm *fsm = fsm_of(L);
-    const int roots[] = {fsm->commands, fsm->queries, fsm->migrate, fsm->modules, fsm->context, LUA_RIDX_GLOBALS};
+    const int roots[] = {fsm->command_table, fsm->query_table, fsm->migrate,
+                         fsm->modules,       fsm->context,     LUA_RIDX_GLOBALS};
     fsm_freeze_environment(L);
-    frozen_refuse_writers(L, fsm->commands);
-    frozen_refuse_writers(L, fsm->queries);
+    frozen_refuse_writers(L, fsm->command_table);
+    frozen_refuse_writers(L, fsm->query_table);
     lua_newtable(L);
     lua_pushvalue(L, module);
     lua_rawseti(L, -2, 0);
@@ -180,10 +204,12 @@ int fsm_load_app(lua_State *L)
     int checked = push_fields(L, module);
     buffer_clear(&fsm->names);
     struct mp_map map = mp_map_begin(&fsm->names);
-    fsm->commands_at = mp_put(&map, "commands")->size;
-    fsm->commands = take_functions(L, checked, "commands");
-    fsm->queries_at = mp_put(&map, "queries")->size;
-    fsm->queries = take_functions(L, checked, "queries");
+    mp_put(&map, "commands");
+    fsm->command_table = take_functions(L, checked, "commands");
+    mp_put(&map, "queries");
+    fsm->query_table = take_functions(L, checked, "queries");
+    list_functions(L, fsm->command_table, "commands", &fsm->commands);
+    list_functions(L, fsm->query_table, "queries", &fsm->queries);
     fsm_take_arguments(L, checked);
     fsm_take_redis(L, checked);
     fsm_note_places(L);
