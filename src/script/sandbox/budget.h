@@ -47,7 +47,7 @@ enum budget_stop {
 struct budget {
     lua_State *L;
     bool lua51;                            /* A script in Lua 5.1 is running. */
-    int frozen;                            /* The registry's reference to the frozen set, or 0. */
+    const struct frozen_set *frozen;       /* null until the app has loaded (frozen.c) */
     const struct sandbox_handles *handles; /* null if scripts have no handles */
     uint64_t steps_max, memory_max, block_max;
     const char *setting_prefix;  /* The limits' settings begin with it: "command". */

@@ -7,23 +7,36 @@
 
 #include "script/sandbox/sandbox.h"
 #include "script/sandbox/write_guards/bytecode.h"
+#include "script/values.h"
 
 #define POSITION 3
+
+/* A hash set of addresses with linear probing, which is at most a quarter full. It is a userdata in the registry, whose
+ * user value keeps the members alive, so that no address is used again. */
+struct frozen_set {
+    size_t mask; /* The number of slots is a power of two, and this is one less. */
+    const void *slots[];
+};
+
+/* Returns the position of the address, or of the empty slot where it would be. */
+static size_t slot_of_address(const struct frozen_set *set, const void *address)
+{
+    size_t at = (size_t)((uintptr_t)address * UINT64_C(0x9E3779B97F4A7C15) >> 32) & set->mask;
+    while (set->slots[at] && set->slots[at] != address) at = (at + 1) & set->mask;
+    return at;
+}
 
 /* ---- refusing ---- */
 
 bool frozen_is_closed(lua_State *L)
 {
-    return budget_of(L)->frozen != 0;
+    return budget_of(L)->frozen != NULL;
 }
 
 bool frozen_has(lua_State *L, const void *address)
 {
-    if (!frozen_is_closed(L)) return false;
-    lua_rawgeti(L, LUA_REGISTRYINDEX, budget_of(L)->frozen);
-    bool frozen = lua_rawgetp(L, -1, address) != LUA_TNIL;
-    lua_pop(L, 2);
-    return frozen;
+    const struct frozen_set *set = budget_of(L)->frozen;
+    return set && set->slots[slot_of_address(set, address)];
 }
 
 void frozen_check_raw(lua_State *L, int at)
@@ -66,7 +79,7 @@ lua_Integer frozen_position(lua_State *L)
 /* ---- freezing ---- */
 
 struct walk {
-    int set, queue; /* Stack indexes. The set keeps its values alive, so no address is used again. */
+    int set, queue; /* Stack indexes. The keys of the set are addresses; the queue lists the values. */
     lua_Integer count;
 };
 
@@ -130,6 +143,19 @@ void frozen_refuse_writers(lua_State *L, int functions)
     lua_pop(L, 1);
 }
 
+/* Pushes the keys of the table at `at` as a frozen_set. */
+static struct frozen_set *push_set(lua_State *L, int at)
+{
+    size_t slots = 1;
+    for (size_t count = (size_t)value_count_keys(L, at); slots < 4 * count;) slots *= 2;
+    struct frozen_set *set = lua_newuserdatauv(L, sizeof *set + slots * sizeof *set->slots, 1);
+    set->mask = slots - 1;
+    memset(set->slots, 0, slots * sizeof *set->slots);
+    for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1))
+        set->slots[slot_of_address(set, lua_touserdata(L, -2))] = lua_touserdata(L, -2);
+    return set;
+}
+
 void frozen_close(lua_State *L)
 {
     struct walk walk = {.set = lua_gettop(L), .queue = lua_gettop(L) + 1};
@@ -141,6 +167,10 @@ void frozen_close(lua_State *L)
         (lua_rawgeti(L, walk.queue, i) == LUA_TTABLE ? freeze_table : freeze_function)(L, &walk, walk.queue + 1);
         lua_pop(L, 1);
     }
+    const struct frozen_set *set = push_set(L, walk.set);
+    lua_insert(L, walk.queue);
+    lua_setiuservalue(L, walk.queue, 1);
+    luaL_ref(L, LUA_REGISTRYINDEX);
     lua_pop(L, 1);
-    budget_of(L)->frozen = luaL_ref(L, LUA_REGISTRYINDEX);
+    budget_of(L)->frozen = set;
 }
