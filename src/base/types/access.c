@@ -61,7 +61,8 @@ uint64_t access_owner(const struct access *access)
 {
     if (access->role <= ROLE_ANYBODY) return OWNER_ANONYMOUS;
     struct slice name = slice_text(access->name);
-    bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0 && slice_is_listed(name, "operator, node");
+    bool is_reserved = slice_equal(name, slice_text("operator")) || slice_equal(name, slice_text("node"));
+    bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0 && is_reserved;
     if (has_secret || name.size == 0) return OWNER_OPERATOR;
     return hash_bytes(name.data, name.size) | UINT64_C(1) << 63; /* bit 63: never a reserved owner */
 }

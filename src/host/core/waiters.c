@@ -82,9 +82,10 @@ static void heap_down(struct waiters *waiters, size_t index)
 
 void waiter_wake_at(struct waiters *waiters, struct waiter *waiter, uint64_t wake_us)
 {
+    uint64_t before_us = waiter->wake_us;
     waiter->wake_us = wake_us < waiter->deadline_us ? wake_us : waiter->deadline_us;
-    heap_up(waiters, waiter->heap_index);
-    heap_down(waiters, waiter->heap_index);
+    if (waiter->wake_us < before_us) heap_up(waiters, waiter->heap_index);
+    if (waiter->wake_us > before_us) heap_down(waiters, waiter->heap_index);
 }
 
 static void heap_add(struct waiters *waiters, struct waiter *waiter)

@@ -105,6 +105,7 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
 
 struct outline {
     struct buffer access;
+    struct mp_reader pairs; /* of names and roles, within `access` */
     bool hears_events;
     struct routes routes;
 };
@@ -135,6 +136,8 @@ struct outline *outline_new(struct slice bytes)
     struct slice part;
     bool valid = bytes.size <= 1 << 20 && mp_skip(&reader, &part) && mp_read_boolean(&reader, &outline->hears_events);
     if (valid) buffer_append_slice(&outline->access, part);
+    if (mp_map_get(buffer_slice(&outline->access), "commands", &part)) outline->pairs = mp_reader_of(part);
+    if (!mp_read_map(&outline->pairs, &(uint32_t){0})) outline->pairs = (struct mp_reader){0};
     while (valid && !mp_at_end(&reader)) {
         valid = mp_read_string(&reader, &part) && can_parse(part);
         if (valid) routes_add(&outline->routes, (const char *)part.data, LUA_NOREF);
@@ -163,10 +166,7 @@ bool outline_serves(const struct outline *outline, const struct http_request *re
 /* Returns a reader of the pairs of names and roles. The empty name stands for all names (api.generic). */
 static struct mp_reader access_pairs(const struct outline *outline)
 {
-    struct slice roles = {0};
-    if (outline != NULL) (void)mp_map_get(buffer_slice(&outline->access), "commands", &roles);
-    struct mp_reader reader = mp_reader_of(roles);
-    return mp_read_map(&reader, &(uint32_t){0}) ? reader : mp_reader_of((struct slice){0});
+    return outline != NULL ? outline->pairs : (struct mp_reader){0};
 }
 
 static bool next_pair(struct mp_reader *pairs, struct slice *name, enum role *role)
