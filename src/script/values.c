@@ -1,6 +1,7 @@
 /*
  * Lua values as msgpack and back. The canonical form has the keys of a map in order, so they are collected and sorted
- * first: on the C stack if they are few, else in a userdata, which an error frees.
+ * first. A few are collected on the C stack, and their values stay on Lua's. More need a userdata, which an error
+ * frees.
  */
 #include "script/values.h"
 
@@ -19,6 +20,11 @@
 struct step {
     const struct step *up;
     struct state_key key;
+};
+
+struct member {
+    struct state_key key; /* must be the first field, for tree_compare_keys */
+    int value_at;         /* The stack index of the value; 0: it is not on the stack. */
 };
 
 struct encoder {
@@ -286,7 +292,8 @@ static bool push_map(lua_State *L, struct mp_reader *reader, uint32_t count, int
         struct mp_item item;
         if (!mp_read(reader, &item) || (item.type != MP_STRING && item.type != MP_INTEGER)) return false;
         bool is_name = item.type == MP_STRING;
-        if (!push_item(L, reader, &item, depth + 1, nulls_from) || !mp_read(reader, &item)) return false;
+        tree_push_key(L, is_name ? state_key_string(item.string) : state_key_integer(item.integer));
+        if (!mp_read(reader, &item)) return false;
         if (is_name && (item.type != MP_NIL || depth >= nulls_from)) has_name = true;
         if (item.type == MP_NIL && depth >= nulls_from)
             value_push_null(L);
@@ -411,70 +418,100 @@ static _Noreturn void refuse(struct encoder *encoder, const struct step *where, 
     abort(); /* lua_error does not return, but its prototype does not say so */
 }
 
-/* Raises if the table has both 1 and "1". The keys are sorted, with the integers first. */
-static void refuse_duplicates(struct encoder *encoder, const struct state_key *keys, size_t count,
+/* Raises if the table has both 1 and "1". The members are sorted, with the integers first. */
+static void refuse_duplicates(struct encoder *encoder, const struct member *members, size_t count,
                               const struct step *where)
 {
     size_t integers = 0;
-    while (integers < count && !keys[integers].is_string) integers++;
+    while (integers < count && !members[integers].key.is_string) integers++;
     for (size_t i = integers; integers > 0 && i < count; i++) {
         struct state_key integer_key = {.is_string = false};
-        if (!slice_integer(keys[i].string, &integer_key.integer)) continue;
-        if (!bsearch(&integer_key, keys, integers, sizeof *keys, tree_compare_keys)) continue;
-        refuse(encoder, where, VALUE_DUPLICATE, (const char *)keys[i].string.data);
+        if (!slice_integer(members[i].key.string, &integer_key.integer)) continue;
+        if (!bsearch(&integer_key, members, integers, sizeof *members, tree_compare_keys)) continue;
+        refuse(encoder, where, VALUE_DUPLICATE, (const char *)members[i].key.string.data);
     }
 }
 
-static void encode_map(struct encoder *encoder, int index, size_t count, int depth, const struct step *where)
+/* Pushes a userdata with the sorted keys of a table, which are all valid. */
+static struct member *push_members(lua_State *L, int index, size_t count)
 {
-    lua_State *L = encoder->L;
-    struct state_key few[FEW_KEYS], *keys = few;
-    int top = lua_gettop(L);
-    if (count > FEW_KEYS) keys = lua_newuserdatauv(L, count * sizeof *keys, 0);
+    struct member *members = lua_newuserdatauv(L, count * sizeof *members, 0);
     lua_pushnil(L);
     for (size_t i = 0; i < count && lua_next(L, index); i++, lua_pop(L, 1)) {
-        if (!tree_to_key(L, -2, &keys[i]))
-            refuse(encoder, where, "a key is a string or an integer, nothing else", NULL);
+        members[i].value_at = 0;
+        tree_to_key(L, -2, &members[i].key);
     }
-    qsort(keys, count, sizeof *keys, tree_compare_keys);
-    refuse_duplicates(encoder, keys, count, where);
-    mp_write_map(encoder->out, (uint32_t)count);
-    for (size_t i = 0; i < count; i++) {
-        tree_write_key(keys[i], encoder->out);
-        tree_push_key(L, keys[i]);
-        lua_rawget(L, index);
-        encode(encoder, lua_gettop(L), depth + 1, &(struct step){where, keys[i]});
-        lua_pop(L, 1);
-    }
-    lua_settop(L, top);
+    qsort(members, count, sizeof *members, tree_compare_keys);
+    return members;
 }
 
-/* One pass counts the keys and finds the largest. They are 1..n if both are equal and all keys are positive
- * integers. */
+static void encode_map(struct encoder *encoder, int index, const struct member *members, size_t count, int depth,
+                       const struct step *where)
+{
+    lua_State *L = encoder->L;
+    refuse_duplicates(encoder, members, count, where);
+    mp_write_map(encoder->out, (uint32_t)count);
+    for (const struct member *member = members; member < members + count; member++) {
+        tree_write_key(member->key, encoder->out);
+        if (!member->value_at) {
+            tree_push_key(L, member->key);
+            lua_rawget(L, index);
+        }
+        encode(encoder, member->value_at ? member->value_at : lua_gettop(L), depth + 1,
+               &(struct step){where, member->key});
+        if (!member->value_at) lua_pop(L, 1);
+    }
+}
+
+/* Inserts a member into the `count` sorted ones. */
+static void insert_member(struct member *members, size_t count, struct member member)
+{
+    for (; count > 0 && state_key_compare(members[count - 1].key, member.key) > 0; count--)
+        members[count] = members[count - 1];
+    members[count] = member;
+}
+
+/* One pass counts the keys, finds the largest, and collects the first few. The keys are 1..n if the count and the
+ * largest are equal and all keys are positive integers. */
 static void encode_table(struct encoder *encoder, int index, int depth, const struct step *where)
 {
     lua_State *L = encoder->L;
     if (depth >= VALUE_DEPTH_MAX) refuse(encoder, where, "nested too deep, or within itself", NULL);
-    luaL_checkstack(L, 12, "in a nested value");
+    luaL_checkstack(L, 2 * FEW_KEYS + 12, "in a nested value");
     const struct value_rules *rules = encoder->rules;
-    if (rules->accepts && !rules->accepts(L, index)) {
+    const int top = lua_gettop(L);
+    const bool has_metatable = lua_getmetatable(L, index);
+    const enum value_tag tag = has_metatable ? value_tag_of(L, index) : VALUE_UNTAGGED;
+    if (has_metatable) lua_pop(L, 1);
+    if (has_metatable && rules->accepts && !rules->accepts(L, index)) {
         if (rules->foreign && rules->foreign(L, index, encoder->out, depth)) return;
         refuse(encoder, where, "%s is not plain data",
-               value_tag_of(L, index) == VALUE_METATABLE ? "a metatable" : "a table with a metatable");
+               tag == VALUE_METATABLE ? "a metatable" : "a table with a metatable");
     }
-    lua_Integer count = 0, last = 0;
-    bool array = true;
-    for (lua_pushnil(L); lua_next(L, index); lua_pop(L, 1), count++) {
-        lua_Integer key = array && lua_isinteger(L, -2) ? lua_tointeger(L, -2) : 0;
-        if (key < 1) array = false;
-        if (key > last) last = key;
+    struct member few[FEW_KEYS];
+    size_t count = 0;
+    int64_t last = 0;
+    bool array = true, valid = true;
+    for (lua_pushnil(L); lua_next(L, index); count++) {
+        struct state_key key = state_key_integer(0);
+        valid &= tree_to_key(L, -2, &key);
+        array = array && !key.is_string && key.integer > 0;
+        if (array && key.integer > last) last = key.integer;
+        if (count < FEW_KEYS) {
+            insert_member(few, count, (struct member){key, top + 2 * (int)count + 2});
+            lua_pushvalue(L, -2);
+        } else {
+            lua_pop(L, 1);
+        }
     }
+    if (count > FEW_KEYS) lua_settop(L, top); /* Which keys came first differs between nodes, and a census sees them. */
     if (count > UINT32_MAX) refuse(encoder, where, "a table of over 2^32 keys is too large", NULL);
-    enum value_tag tag = value_tag_of(L, index);
-    if (array && last == count && tag != VALUE_OBJECT && !(tag == VALUE_UNDECIDED && count == 0))
-        encode_array(encoder, index, count, depth, where);
+    if (!valid) refuse(encoder, where, "a key is a string or an integer, nothing else", NULL);
+    if (array && last == (int64_t)count && tag != VALUE_OBJECT && !(tag == VALUE_UNDECIDED && count == 0))
+        encode_array(encoder, index, last, depth, where);
     else
-        encode_map(encoder, index, (size_t)count, depth, where);
+        encode_map(encoder, index, count > FEW_KEYS ? push_members(L, index, count) : few, count, depth, where);
+    lua_settop(L, top);
 }
 
 static void encode(struct encoder *encoder, int index, int depth, const struct step *where)

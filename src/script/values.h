@@ -52,7 +52,7 @@ struct value_rules {
     value_foreign *foreign;
     int depth;                                /* The number of containers around the value. */
     size_t bytes_max;                         /* The limit of the whole buffer, or 0 for none. */
-    bool (*accepts)(lua_State *L, int index); /* Is a table plain data? If this is null, every table is. */
+    bool (*accepts)(lua_State *L, int index); /* Is a table with a metatable plain data? Null: each is. */
 };
 void value_encode_with(lua_State *L, int index, struct buffer *out, const struct value_rules *rules);
 
