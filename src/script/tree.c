@@ -1,45 +1,14 @@
 /* See tree.h. */
 #include "script/tree.h"
 
-#include "script/values.h"
-
 #include <lauxlib.h>
 #include <string.h>
 
 /* ---- keys and values ---- */
 
-bool tree_to_key(lua_State *L, int at, struct state_key *key)
-{
-    int type = lua_type(L, at), is_key = type == LUA_TSTRING;
-    if (type == LUA_TSTRING) *key = state_key_string(value_text(L, at));
-    if (type == LUA_TNUMBER) *key = state_key_integer(lua_tointegerx(L, at, &is_key));
-    return is_key;
-}
-
 int tree_compare_keys(const void *a, const void *b)
 {
     return state_key_compare(*(const struct state_key *)a, *(const struct state_key *)b);
-}
-
-struct state_value tree_value(lua_State *L, int at)
-{
-    switch (lua_type(L, at)) {
-    case LUA_TNIL: return state_nil();
-    case LUA_TLIGHTUSERDATA: return state_null();
-    case LUA_TBOOLEAN: return state_boolean(lua_toboolean(L, at));
-    case LUA_TNUMBER:
-        return lua_isinteger(L, at) ? state_integer(lua_tointeger(L, at)) : state_float(lua_tonumber(L, at));
-    case LUA_TSTRING: return state_string(value_text(L, at));
-    default: return state_of_table(NULL);
-    }
-}
-
-void tree_push_key(lua_State *L, struct state_key key)
-{
-    if (key.is_string)
-        value_push_text(L, key.string);
-    else
-        lua_pushinteger(L, key.integer);
 }
 
 void tree_write_key(struct state_key key, struct buffer *out)

@@ -6,17 +6,44 @@
 #define MOONCLAVE_SCRIPT_TREE_H
 
 #include "base/msgpack/mp.h"
+#include "script/values.h"
 #include "state/state.h"
 
 #include <lua.h>
 
 /* Converts a Lua value to a key, whose string is borrowed. Returns false if the value cannot be a key of the state. */
-bool tree_to_key(lua_State *L, int at, struct state_key *key);
+static inline bool tree_to_key(lua_State *L, int at, struct state_key *key)
+{
+    int type = lua_type(L, at), is_key = type == LUA_TSTRING;
+    if (type == LUA_TSTRING) *key = state_key_string(value_text(L, at));
+    if (type == LUA_TNUMBER) *key = state_key_integer(lua_tointegerx(L, at, &is_key));
+    return is_key;
+}
+
 /* Converts a Lua value, whose string is borrowed. A table, or a value that cannot be stored, gives a null
  * STATE_TABLE. */
-struct state_value tree_value(lua_State *L, int at);
-int tree_compare_keys(const void *a, const void *b); /* Compares two struct state_key, for qsort. */
-void tree_push_key(lua_State *L, struct state_key key);
+static inline struct state_value tree_value(lua_State *L, int at)
+{
+    switch (lua_type(L, at)) {
+    case LUA_TNIL: return state_nil();
+    case LUA_TLIGHTUSERDATA: return state_null();
+    case LUA_TBOOLEAN: return state_boolean(lua_toboolean(L, at));
+    case LUA_TNUMBER:
+        return lua_isinteger(L, at) ? state_integer(lua_tointeger(L, at)) : state_float(lua_tonumber(L, at));
+    case LUA_TSTRING: return state_string(value_text(L, at));
+    default: return state_of_table(NULL);
+    }
+}
+
+static inline void tree_push_key(lua_State *L, struct state_key key)
+{
+    if (key.is_string)
+        value_push_text(L, key.string);
+    else
+        lua_pushinteger(L, key.integer);
+}
+
+int tree_compare_keys(const void *a, const void *b);           /* Compares two struct state_key, for qsort. */
 void tree_write_key(struct state_key key, struct buffer *out); /* Appends the key as msgpack. */
 struct state_key tree_read_key(struct mp_reader *path);        /* Reads a key that tree_write_key has written. */
 bool tree_push_plain(lua_State *L, struct state_value value);  /* For a table it pushes nothing and returns false. */

@@ -125,7 +125,7 @@ INLINE_CALLS void mp_write_string(struct buffer *out, struct slice value)
 {
     assert(value.size <= UINT32_MAX);
     mp_write_string_head(out, (uint32_t)value.size, utf8_valid(value));
-    buffer_append_slice(out, value);
+    if (value.size > 0) append(out, (const char *)value.data, value.size);
 }
 
 INLINE_CALLS void mp_write_string_head(struct buffer *out, uint32_t size, bool text)

@@ -208,17 +208,18 @@ int sandbox_next(lua_State *L)
 
 /* ---- type and tostring ---- */
 
-static const char *type_name(lua_State *L, int at)
+/* The only userdata that a script can hold are handles, and the only light one is null. */
+static const char *type_name(lua_State *L, int type)
 {
-    int type = lua_type(L, at);
-    if (type == LUA_TNONE) luaL_checkany(L, at);
-    if (type == LUA_TLIGHTUSERDATA && value_is_null(L, at)) return "null";
-    return type == LUA_TUSERDATA ? "table" : lua_typename(L, type);
+    return type == LUA_TLIGHTUSERDATA ? "null" : lua_typename(L, type == LUA_TUSERDATA ? LUA_TTABLE : type);
 }
 
+/* The upvalues are the results for the types from LUA_TNIL on, so that no call has to look up a string. */
 static int base_type(lua_State *L)
 {
-    lua_pushstring(L, type_name(L, 1));
+    int type = lua_type(L, 1);
+    if (type == LUA_TNONE) luaL_checkany(L, 1);
+    lua_pushvalue(L, lua_upvalueindex(1 + type));
     return 1;
 }
 
@@ -236,7 +237,7 @@ int sandbox_tostring(lua_State *L)
     if (type == LUA_TNIL || type == LUA_TBOOLEAN || type == LUA_TNUMBER || type == LUA_TSTRING)
         luaL_tolstring(L, 1, NULL);
     else
-        lua_pushstring(L, type_name(L, 1));
+        lua_pushstring(L, type_name(L, type));
     return 1;
 }
 
@@ -456,7 +457,6 @@ void sandbox_base_functions(lua_State *L)
     static const luaL_Reg functions[] = {
         {"pairs", base_pairs},
         {"next", sandbox_next},
-        {"type", base_type},
         {"pcall", base_pcall},
         {"xpcall", base_xpcall},
         {"tostring", sandbox_tostring},
@@ -469,4 +469,8 @@ void sandbox_base_functions(lua_State *L)
         {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);
+    luaL_checkstack(L, LUA_NUMTYPES, NULL);
+    for (int type = LUA_TNIL; type < LUA_NUMTYPES; type++) lua_pushstring(L, type_name(L, type));
+    lua_pushcclosure(L, base_type, LUA_NUMTYPES);
+    lua_setfield(L, -2, "type");
 }

@@ -59,11 +59,10 @@ static void collect_all(struct budget *budget)
 
 /* ---- ticks ---- */
 
-/* Reads the clock once for a tick's worth of steps, so a short call never does. */
-static bool is_overdue(struct budget *budget)
+static __attribute__((noinline)) bool is_overdue(struct budget *budget)
 {
     struct timespec now;
-    if (budget->worked - budget->clock_read_at < STEPS_PER_TICK || budget->work_us_max == 0) return false;
+    if (budget->work_us_max == 0) return false;
     clock_gettime(CLOCK_MONOTONIC, &now);
     uint64_t now_us = (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_nsec / 1000;
     if (budget->clock_read_at == 0) budget->work_began_us = now_us;
@@ -71,11 +70,13 @@ static bool is_overdue(struct budget *budget)
     return now_us - budget->work_began_us > budget->work_us_max;
 }
 
-/* Counts work that takes time on this node, and returns whether the call must be interrupted. */
-static bool must_interrupt(struct budget *budget, uint64_t steps)
+/* Counts work that takes time on this node, and returns whether the call must be interrupted. Reads the clock once for
+ * a tick's worth of steps, so a short call never does. */
+static inline bool must_interrupt(struct budget *budget, uint64_t steps)
 {
     budget->worked += steps;
-    if (budget->work_max > 0) return budget->worked > budget->work_max || is_overdue(budget);
+    bool is_due = budget->worked - budget->clock_read_at >= STEPS_PER_TICK;
+    if (budget->work_max > 0) return budget->worked > budget->work_max || (is_due && is_overdue(budget));
     return budget->interrupt && atomic_load_explicit(budget->interrupt, memory_order_relaxed);
 }
 
@@ -173,16 +174,10 @@ static void spend(struct budget *budget, uint64_t steps)
 
 /* ---- the allocator ---- */
 
-void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
+static __attribute__((noinline)) void *resize(struct budget *budget, void *block, size_t old_size, size_t size)
 {
-    struct budget *budget = context;
     size_t before = block ? old_size : 0; /* Without a block, old_size is the type of the new value. */
     bool is_string = !block && old_size == LUA_TSTRING;
-    if (size == 0) {
-        block_free(block, before);
-        budget->memory_used -= before;
-        return NULL;
-    }
     if (is_string && size > budget->block_max) {
         budget->block_refused = true;
         return NULL;
@@ -198,6 +193,17 @@ void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
     if (!is_string && size >= LARGE_BYTES) budget->had_large_block = true;
     if (is_string && size > SHORT_STRING_BYTES && budget->L && !budget->compiling) spend(budget, size / BYTES_PER_STEP);
     return resized;
+}
+
+/* Two of three calls free a block, or the empty part of a table. They need not save the registers of resize. */
+void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
+{
+    struct budget *budget = context;
+    if (size > 0) return resize(budget, block, old_size, size);
+    if (!block) return NULL;
+    budget->memory_used -= old_size;
+    block_free(block, old_size);
+    return NULL;
 }
 
 lua_State *budget_new_state(struct budget *budget)

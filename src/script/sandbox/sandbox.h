@@ -25,12 +25,14 @@ struct sandbox_handles {
 
 extern const char sandbox_handle_key; /* A table that is a handle has its number under this address. */
 
-/* Returns the number of a handle, or 0 for any other value. A userdata consists of its number. */
+/* Returns the number of a handle, or 0 for any other value. A userdata consists of its number. Every handle has a
+ * metatable, and that test is cheaper than the search for the number. */
 static inline uint32_t sandbox_handle_number(lua_State *L, int at)
 {
     int type = lua_type(L, at);
     if (type == LUA_TUSERDATA) return *(const uint32_t *)lua_touserdata(L, at);
-    if (type != LUA_TTABLE) return 0;
+    if (type != LUA_TTABLE || !lua_getmetatable(L, at)) return 0;
+    lua_pop(L, 1);
     lua_Integer number = lua_rawgetp(L, at, &sandbox_handle_key) == LUA_TNIL ? 0 : lua_tointeger(L, -1);
     lua_pop(L, 1);
     return (uint32_t)number;
