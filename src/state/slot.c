@@ -16,7 +16,7 @@ struct state_slot slot_of(struct state_value value)
         slot.text->size = (uint32_t)value.string.size;
         if (value.string.size) memcpy(slot.text->bytes, value.string.data, value.string.size);
     } else if (value.type == STATE_TABLE && value.table->is_view && value.table->status < TABLE_ATTACHED) {
-        return view_close(value.table); /* from state_build_record */
+        if (value.table->references == 0) return view_close(value.table); /* from state_build_record */
     }
     return slot;
 }
@@ -49,8 +49,11 @@ void text_free(struct state_text *text)
 
 /* ---- items ---- */
 
+/* A view gets the space of its record, which will soon replace it. */
 static size_t value_size_for(struct state_slot slot, bool is_string)
 {
+    if (slot.type == STATE_TABLE && slot.table->is_view)
+        slot = (struct state_slot){SLOT_PACKED, .packed = slot.table->packed};
     size_t size = slot.type == SLOT_PACKED && is_string ? packed_size(slot.packed) : 0;
     return size > sizeof slot.integer && size <= INSIDE_MAX ? size : sizeof slot.integer;
 }

@@ -193,7 +193,7 @@ void state_discard(struct state_table *built);
 
 /* The fast way to build a record: a small table without tables in it, whose keys are all strings, or 1..n. Sorts the
  * fields, whose keys must differ. `object`: it is an object even without string keys. Null: not a record. The pointer
- * is invalid after the record was put into a table. */
+ * is invalid after the record was put into a table, unless the caller has taken a reference. */
 #define STATE_FIELDS_MAX 15
 struct state_field {
     struct state_key key;

@@ -196,11 +196,14 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
         put(L, table, key, value);
         return;
     }
-    struct state_table *there = sandbox_is_handle(L, at) ? state_get_table(table, key) : NULL;
+    const bool is_handle = sandbox_is_handle(L, at);
+    struct state_table *there = is_handle ? state_get_table(table, key) : NULL;
     if (there && fsm_follow_link(fsm_of(L), there) == fsm_table_of(L, at)) return;
     refuse_duplicate(L, table, key);
-    put(L, table, key, state_of_table(fsm_build(L, at, state_depth(table) + 1)));
-    fsm_adopt(L, at, state_get_table(table, key));
+    struct state_table *built = fsm_build(L, at, state_depth(table) + 1);
+    if (!is_handle) fsm_keep_handle(fsm_of(L), built); /* Without a reference, a record would be packed at once. */
+    put(L, table, key, state_of_table(built));
+    fsm_adopt(L, at, built);
 }
 
 void fsm_delete(lua_State *L, struct state_table *table, struct state_key key)
