@@ -143,6 +143,20 @@ describe("canonical form", function()
     assert.is_true(count > 200, "the values were not various")
   end)
 
+  it("Lua's values have it too, with few keys and with many", function()
+    local pack = require("moonclave.channel").pack
+    for count = 1, 40 do
+      local map, list = {}, {}
+      for i = 1, count do
+        local inner = { [i + 1] = i, name = { i } }
+        map[i % 3 == 0 and -i or "k" .. i], list[i] = inner, inner
+      end
+      assert.equal(packed { map, list }, hex(pack { map, list }))
+      map[0.5] = true
+      assert.matches("a key is a string or an integer", select(2, pcall(pack, map)), 1, true)
+    end
+  end)
+
   it("every value ends where skip and measure say it ends, and no prefix of it is one", function()
     for seed = 400, 440 do
       local one = base.pack(maker(seed)(0))

@@ -6,7 +6,7 @@ local SOURCE = [[
 local function echo(_, arguments) return arguments end
 return {
   commands = { add = echo, free = echo },
-  queries = { range = echo, all = echo },
+  queries = { range = echo, all = echo, add = echo },
   arguments = {
     add = { key = "string", by = "number", on = "boolean", options = "table", value = "any" },
     range = { from = "integer", to = "integer" },
@@ -61,6 +61,18 @@ describe("declared arguments", function()
     assert.equal("bad_request: range has no argument 'without a name': it takes from and to", ask("range", { 1 }))
     assert.equal("bad_request: all takes no arguments, and got 'x'", ask("all", { x = 1 }))
     assert.equal("bad_request: range takes named arguments, in a table, not a string", ask("range", "a"))
+  end)
+
+  it("are refused for the first wrong type by name, before any unknown name", function()
+    for _ = 1, 20 do -- Each machine has another order of keys.
+      local code, reply = support.machine(SOURCE):query("add", { a = 1, value = 1, options = 1, on = 1, key = 1 })
+      assert.equal("bad_request: add: the argument 'key' must be a string, not a number", told(code, reply))
+    end
+  end)
+
+  it("hold for the command and for the query of their name", function()
+    assert.same({ by = 2 }, apply("add", { by = "2" }))
+    assert.same({ by = 2 }, ask("add", { by = "2" }))
   end)
 
   it("are anything where nothing is declared", function()
