@@ -118,11 +118,11 @@ static int push_fields(lua_State *L, int module)
     return lua_gettop(L);
 }
 
-/* Copies the commands or the queries into a private table, and appends their sorted names to fsm->names. Returns the
+/* Copies the commands or the queries into a private table, and puts their sorted names into `map`. Returns the
  * registry's reference to that table. */
-static int take_functions(lua_State *L, int module, const char *name)
+static int take_functions(lua_State *L, int module, const char *name, struct mp_map *map)
 {
-    struct buffer *names = &fsm_of(L)->names;
+    struct buffer *names = mp_put(map, name);
     lua_newtable(L);
     int taken = lua_gettop(L);
     bool exists = lua_getfield(L, module, name) != LUA_TNIL;
@@ -204,10 +204,8 @@ int fsm_load_app(lua_State *L)
     int checked = push_fields(L, module);
     buffer_clear(&fsm->names);
     struct mp_map map = mp_map_begin(&fsm->names);
-    mp_put(&map, "commands");
-    fsm->command_table = take_functions(L, checked, "commands");
-    mp_put(&map, "queries");
-    fsm->query_table = take_functions(L, checked, "queries");
+    fsm->command_table = take_functions(L, checked, "commands", &map);
+    fsm->query_table = take_functions(L, checked, "queries", &map);
     list_functions(L, fsm->command_table, "commands", &fsm->commands);
     list_functions(L, fsm->query_table, "queries", &fsm->queries);
     fsm_take_arguments(L, checked);

@@ -469,7 +469,6 @@ void sandbox_base_functions(lua_State *L)
         {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);
-    luaL_checkstack(L, LUA_NUMTYPES, NULL);
     for (int type = LUA_TNIL; type < LUA_NUMTYPES; type++) lua_pushstring(L, type_name(L, type));
     lua_pushcclosure(L, base_type, LUA_NUMTYPES);
     lua_setfield(L, -2, "type");
