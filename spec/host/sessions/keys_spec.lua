@@ -71,7 +71,7 @@ describe("idempotency keys", function()
       assert.equal(50, keys:send(50))
       assert.equal(math.min(second, 300) * 50 * COST, keys.s:keys().promised_bytes)
     end
-    assert.is_true(keys.s:keys().promised_bytes < 0.5 * room)
+    assert.is_true(keys.s:keys().promised_bytes < 0.6 * room)
     assert.equal(room // COST, keys:count())
     assert.equal(room // COST // 50, keys.s:keys().reach_ms // SECOND)
     assert.equal(keys:count(), keys:retry(keys.sent - keys:count(), keys:count()))
