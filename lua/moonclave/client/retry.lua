@@ -174,7 +174,8 @@ function M.ask_each(client, addresses, method, deadline)
     local err = request.err and errors.of(request.err)
     if err and err.code == "unauthorized" then client:renew(request.connection) end
     if request.outcome ~= "answered" then
-      err = errors.new("unavailable", addresses[i] .. ": " .. (request.why or "it does not answer in time"))
+      local code = request.connection and request.connection.unauthorized and "unauthorized" or "unavailable"
+      err = errors.new(code, addresses[i] .. ": " .. (request.why or "it does not answer in time"))
     end
     answers[i] = { result = request.result, err = err, seconds = request.took }
   end

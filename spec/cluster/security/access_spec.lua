@@ -334,6 +334,7 @@ describe("a revoked name", function()
   it("does not get the rest of a backup", function()
     with_app("", function(c, ask, token)
       local size, socket = 0, connect(c.nodes.n1.http_port)
+      socket:recv_buffer_size(65536) -- By itself Linux may let it grow to 32 MiB.
       for i = 1, 30 do -- more than the sockets' buffers hold
         local body = ('{"key":"k%d","value":"%s"}'):format(i, ("x"):rep(900000))
         assert.equal(200, (ask("write", "POST", "/v1/command/put", body)))
@@ -366,6 +367,16 @@ describe("a revoked name", function()
         shell.must("MOONCLAVE_TOKEN=%s '%s' token --revoke admin --addr %s", token "admin", cluster.program,
           c:address(leader)))
     end, 3)
+  end)
+
+  it("is refused on a new connection too, so that a client can confirm its own revocation", function()
+    with_app("", function(c, ask, token)
+      local client <close> = assert(moonclave.connect { addresses = { c:address "n1" }, token = token("read", "ann") })
+      assert.equal(200, (ask("admin", "POST", "/v1/admin/revoke", '{"name":"ann"}')))
+      for _, address in ipairs { c:address "n1", "localhost:" .. c.nodes.n1.port } do -- The second is not connected.
+        assert.equal("unauthorized", client:ask_each({ address }, "status", 30)[1].err.code)
+      end
+    end)
   end)
 
   it("gets nothing from a follower that was stopped meanwhile, and is far behind", function()
