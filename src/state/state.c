@@ -162,6 +162,7 @@ static void put_attached(struct state *state, struct state_table *table, struct 
     value_out(state, table, key, gone);
     if (*item) slot = item_slot(*item); /* a record may have moved into the item */
     value_in(state, table, *item ? item_key(*item) : key, &slot);
+    if (slot.type == STATE_TABLE) slot.table->item = *item;
     rehash(state, table);
 }
 

@@ -104,17 +104,22 @@ struct state_table *state_build(bool object)
     return table;
 }
 
-/* Recursion is bounded by VALUE_DEPTH_MAX. */
-void table_free(struct state_table *table)
+static void free_keys(struct state_table *table)
 {
-    pack_queue_remove(table);
-    packed_free(table->packed);
     for (int64_t key = 1; key <= table->span; key++) slot_deinit(array_slot(table, key));
     memory_free(table->array);
     btree_free(table->holes, item_free);
     btree_free(table->integers, item_free);
     btree_free(table->strings, item_free);
     hash_index_free(table->index);
+}
+
+/* Recursion is bounded by VALUE_DEPTH_MAX. */
+void table_free(struct state_table *table)
+{
+    pack_queue_remove(table);
+    packed_free(table->packed);
+    if (!table->is_view) free_keys(table);
     if (table->references > 0) {
         *table = (struct state_table){.references = table->references, .tag = table->tag, .status = TABLE_GONE};
     } else {
