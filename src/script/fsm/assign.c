@@ -103,9 +103,11 @@ static struct state_table *build(struct builder *builder, int at, unsigned level
 {
     lua_State *L = builder->L;
     if (levels == 0 || !lua_checkstack(L, STACK_SLOTS)) return NULL;
-    if (sandbox_is_handle(L, at)) return state_build(true);
-    if (!lua_istable(L, at) || !value_is_storable(L, at)) return NULL;
-    enum value_tag tag = value_tag_of(L, at);
+    const bool has_metatable = lua_getmetatable(L, at);
+    if (has_metatable) lua_pop(L, 1);
+    if (has_metatable && sandbox_is_handle(L, at)) return state_build(true);
+    if (!lua_istable(L, at) || (has_metatable && !value_is_storable(L, at))) return NULL;
+    enum value_tag tag = has_metatable ? value_tag_of(L, at) : VALUE_UNTAGGED;
     struct state_table *table = build_record(builder, at, tag);
     if (!table) table = build_keys(builder, at, tag, levels);
     if (!table || add_bytes(builder, state_weight(table))) return table;
