@@ -51,8 +51,9 @@ local function send(c, method, rounds)
   end
 end
 
--- Creates the keys, and fills pools and buffers. Gets make little garbage, so their pools fill slowly.
-function M.warm_up(c, method) send(c, method, method == "get" and 3 * ROUNDS or ROUNDS // 2) end
+-- Creates the keys, and fills pools, buffers and the 1,024 entries that the log keeps in memory. Gets make little
+-- garbage, so their pools fill slowly.
+function M.warm_up(c, method) send(c, method, method == "get" and 3 * ROUNDS or ROUNDS) end
 
 -- Returns the instructions and the allocations of all nodes together for one request.
 function M.count(c, method)
