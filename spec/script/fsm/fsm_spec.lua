@@ -139,7 +139,8 @@ describe("a state machine", function()
 
   it("refuses bodies that are not [name, arguments]", function()
     for _, body in ipairs { "", "\x01", "\x90", "\x91\x01", "\x93\xa1a\x01\x02", "\x92\xa1a", "\x91\xa1a\x01",
-      "\x92\xa3put\xdd\xff\xff\xff\xff" } do
+      "\x92\xa3put\xdd\xff\xff\xff\xff", "\x92\xa7nothing\x80\x01", "\x92\xa7nothing\xc0\xc0",
+      "\x92\xa7nothing\x81\xa1a", "\x92\xa7nothing\xc1" } do
       local code, reply = machine:apply_bytes({ index = 7 }, body)
       assert.equal("bad_request", code)
       assert.equal("bad_request", reply.code)

@@ -160,7 +160,7 @@ bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls)
 {
     struct mp_reader reader = mp_reader_of(bytes);
     if (bytes.size > 0) {
-        if (!(keep_nulls ? value_push_data : value_push_arguments)(L, &reader)) return false;
+        if (!(keep_nulls ? value_push_data : value_push_arguments)(L, &reader) || !mp_at_end(&reader)) return false;
         if (!lua_isnil(L, -1)) return true;
         lua_pop(L, 1);
     }
@@ -245,7 +245,7 @@ static const char *convert_all(lua_State *L, const struct fsm_function *function
 const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function *function, struct slice bytes)
 {
     if (!fsm_push_arguments(L, bytes, function->is_declared))
-        return "the arguments are nested too deep, or a key is not a string or an integer";
+        return "the arguments are malformed or nested too deep, or a key is not a string or an integer";
     if (!function->is_declared) return NULL;
     if (lua_istable(L, -1)) return convert_all(L, function);
     const char *type = luaL_typename(L, -1);

@@ -323,17 +323,14 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     return ERROR_OK;
 }
 
-/* Reads the msgpack array [name, arguments]. Returns false if the body is anything else. */
+/* Reads the msgpack array [name, arguments], or returns false. fsm_push_arguments checks the arguments' bytes. */
 static bool read_body(struct slice body, struct fsm_call *call)
 {
-    const struct mp_limits limits = {.depth = VALUE_DEPTH_MAX + 1, .elements = UINT64_MAX, .bytes = SIZE_MAX};
-    if (mp_check(body, &limits, NULL)) return false;
     struct mp_reader reader = mp_reader_of(body);
     uint32_t count;
-    if (!mp_read_array(&reader, &count) || count < 1 || count > 2 || !mp_read_string(&reader, &call->name))
-        return false;
+    if (!mp_read_array(&reader, &count) || !mp_read_string(&reader, &call->name)) return false;
     call->arguments = slice_of(reader.at, (size_t)(reader.end - reader.at));
-    return true;
+    return count == (call->arguments.size > 0 ? 2 : 1);
 }
 
 /* Logs one line, in the same form as a handler's failure, because `moonclave dev` reads both. */

@@ -178,7 +178,8 @@ struct fsm_function *fsm_find(const struct fsm_functions *functions, struct slic
 
 /* ---- arguments.c ---- */
 void fsm_take_arguments(lua_State *L, int module); /* Checks and keeps module.arguments. Raises. */
-/* Pushes one msgpack value as arguments; nothing and nil become an empty table. false: Lua cannot hold the value. */
+/* Pushes one msgpack value as arguments; nothing and nil become an empty table. false: the bytes are not exactly one
+ * value, or Lua cannot hold it. */
 bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls);
 /* Pushes the arguments of a command or query, as its declaration wants them. Returns null, or what is wrong. */
 const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function *function, struct slice bytes);
