@@ -6,8 +6,8 @@ local cost = require "support.cost"
 
 -- Per request, for the default build on x86-64. If a change is meant to alter them, copy the figures from the failure.
 local COSTS = {
-  put = { instructions = 88000, allocations_max = 0.5 },
-  get = { instructions = 17100, allocations_max = 0.5 },
+  put = { instructions = 87500, allocations_max = 0.5 },
+  get = { instructions = 16900, allocations_max = 0.5 },
 }
 local BAND = 0.15 -- in both directions; leaves room for other versions of the compiler and the libraries
 
