@@ -44,6 +44,18 @@ describe("an idle node", function()
     assert.equal(1, taken(w))
   end)
 
+  it("is not one that applies few entries, but more than 1 MiB", function()
+    local w <close> = lone(20)
+    for _ = 1, 2 do
+      write(w, 3, 400000)
+      w:advance(5000)
+    end
+    assert.equal(0, taken(w))
+    write(w, 2, 400000)
+    w:advance(5000)
+    assert.equal(1, taken(w))
+  end)
+
   it("needs more entries after a larger snapshot", function()
     local w <close> = lone(20, 4096)
     w:advance(5000)

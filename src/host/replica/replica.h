@@ -221,6 +221,7 @@ struct snapshots {
     uint64_t again_us;        /* when to try again after a refusal */
     uint64_t check_us;        /* when to check whether the node has been idle */
     raft_index checked_index; /* the applied index at the last such check */
+    uint64_t checked_bytes;   /* `bytes` at that check */
 
     /* The snapshot that is being taken. */
     enum snapshot_stage stage;

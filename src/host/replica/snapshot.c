@@ -22,6 +22,7 @@
 #define REPLAY_BYTES     2048       /* writing so much of a snapshot takes about as long as replaying one entry */
 #define IDLE_TIMEOUTS    5          /* election timeouts over which the load is measured */
 #define IDLE_ENTRIES     100        /* the most entries that an idle node applies in that time */
+#define IDLE_BYTES       (1u << 20) /* the most bytes of those entries */
 
 /* ---- requests of operators ---- */
 
@@ -91,12 +92,14 @@ static bool check_idle(struct host *host)
         snapshots->check_us = 0;
         return false;
     }
-    bool few = host->apply->applied - snapshots->checked_index <= IDLE_ENTRIES;
+    bool few = host->apply->applied - snapshots->checked_index <= IDLE_ENTRIES &&
+               snapshots->bytes - snapshots->checked_bytes <= IDLE_BYTES;
     if (!few) host->space.idle = false;
     if (host->now_us < snapshots->check_us) return false;
     bool idle = host->space.idle = snapshots->check_us != 0 && few;
     snapshots->check_us = host->now_us + timeouts_us(host, IDLE_TIMEOUTS);
     snapshots->checked_index = host->apply->applied;
+    snapshots->checked_bytes = snapshots->bytes;
     return idle && shortens_start(host);
 }
 
