@@ -13,7 +13,7 @@ static const struct {
     const char *name;
     enum scope scope;
     enum unit unit;
-    const char *counts, *way_out;
+    const char *counts, *way_out, *setting;
 } rows[LIMITS_COUNT] = {
 #define X(constant, ...) {__VA_ARGS__},
     LIMITS_TABLE(X)
@@ -28,6 +28,11 @@ const char *limit_name(enum limit limit)
 const char *limit_way_out(enum limit limit)
 {
     return rows[limit].way_out;
+}
+
+const char *limit_setting(enum limit limit)
+{
+    return rows[limit].setting;
 }
 
 bool limit_is_replicated(enum limit limit)

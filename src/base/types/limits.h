@@ -23,22 +23,22 @@
     ", or raise the limit on each node with `moonclave config set " #setting "=... --addr NODE`"
 /* The rows are sorted by name. The way out of a CLUSTER limit is part of replicated replies, so its text is frozen. */
 #define LIMITS_TABLE(X) \
-    /* constant, name, scope, unit, what the limit counts, the way out */ \
-    X(CLIENT_MEMORY,    "client_memory",    NODE,    BYTES, "the requests and unsent answers of clients", "Send and fetch less data at a time" OR_RAISE_ON_NODE(client_memory_max)) \
-    X(COMMAND_MEMORY,   "command_memory",   CLUSTER, BYTES, "the Lua values of one command or query", "Hold fewer values at once" OR_RAISE(command_memory_max)) \
-    X(COMMAND_SIZE,     "command_size",     NODE,    BYTES, "the size of one command or query", "Send the data in several commands" OR_RAISE_ON_NODE(entry_bytes_max)) \
-    X(COMMAND_STEPS,    "command_steps",    CLUSTER, COUNT, "the Lua instructions of one command or query", "Do the work in several calls" OR_RAISE(command_steps_max)) \
-    X(CONNECTIONS,      "connections",      NODE,    COUNT, "client connections", "Close unused connections" OR_RAISE_ON_NODE(clients_max)) \
-    X(DISK,             "disk",             NODE,    BYTES, "disk space for two snapshots and the log", "Delete what is not needed, or give the node more disk space") \
-    X(IDEMPOTENCY_KEYS, "idempotency_keys", CLUSTER, BYTES, "idempotency keys within their minimum time", "Send fewer commands with a key" OR_RAISE(idempotency_bytes_max)) \
-    X(LIVE_RESULTS,     "live_results",     NODE,    BYTES, "the results of live queries", "Follow fewer or smaller queries" OR_RAISE_ON_NODE(client_memory_max)) \
-    X(RESULT_SIZE,      "result_size",      CLUSTER, BYTES, "the size of one string or result", "Handle the data in smaller pieces" OR_RAISE(block_bytes_max)) \
-    X(SESSION_REPLIES,  "session_replies",  CLUSTER, BYTES, "the replies kept in sessions", "Close unused sessions" OR_RAISE(session_bytes_max)) \
-    X(SESSIONS,         "sessions",         CLUSTER, COUNT, "open sessions", "Close unused sessions" OR_RAISE(sessions_max)) \
-    X(STATE,            "state",            CLUSTER, BYTES, "the app's state", "Delete what is not needed" OR_RAISE(state_bytes_max)) \
-    X(UNCOMMITTED,      "uncommitted",      NODE,    BYTES, "entries that are not committed yet", "Start the missing nodes, send commands more slowly" OR_RAISE_ON_NODE(uncommitted_bytes_max)) \
-    X(WAITING_REQUESTS, "waiting_requests", NODE,    COUNT, "requests that wait for an answer", "Send requests more slowly" OR_RAISE_ON_NODE(waiting_requests_max)) \
-    X(WORKER_MEMORY,    "worker_memory",    NODE,    BYTES, "the Lua values of api.lua in one worker", "Look for a table that only grows" OR_RAISE_ON_NODE(api_memory_max))
+    /* constant, name, scope, unit, what the limit counts, the way out, the setting */ \
+    X(CLIENT_MEMORY,    "client_memory",    NODE,    BYTES, "the requests and unsent answers of clients", "Send and fetch less data at a time" OR_RAISE_ON_NODE(client_memory_max), "client_memory_max") \
+    X(COMMAND_MEMORY,   "command_memory",   CLUSTER, BYTES, "the Lua values of one command or query", "Hold fewer values at once" OR_RAISE(command_memory_max), "command_memory_max") \
+    X(COMMAND_SIZE,     "command_size",     NODE,    BYTES, "the size of one command or query", "Send the data in several commands" OR_RAISE_ON_NODE(entry_bytes_max), "entry_bytes_max") \
+    X(COMMAND_STEPS,    "command_steps",    CLUSTER, COUNT, "the Lua instructions of one command or query", "Do the work in several calls" OR_RAISE(command_steps_max), "command_steps_max") \
+    X(CONNECTIONS,      "connections",      NODE,    COUNT, "client connections", "Close unused connections" OR_RAISE_ON_NODE(clients_max), "clients_max") \
+    X(DISK,             "disk",             NODE,    BYTES, "disk space for two snapshots and the log", "Delete what is not needed, or give the node more disk space", NULL) \
+    X(IDEMPOTENCY_KEYS, "idempotency_keys", CLUSTER, BYTES, "idempotency keys within their minimum time", "Send fewer commands with a key" OR_RAISE(idempotency_bytes_max), "idempotency_bytes_max") \
+    X(LIVE_RESULTS,     "live_results",     NODE,    BYTES, "the results of live queries", "Follow fewer or smaller queries" OR_RAISE_ON_NODE(client_memory_max), "client_memory_max") \
+    X(RESULT_SIZE,      "result_size",      CLUSTER, BYTES, "the size of one string or result", "Handle the data in smaller pieces" OR_RAISE(block_bytes_max), "block_bytes_max") \
+    X(SESSION_REPLIES,  "session_replies",  CLUSTER, BYTES, "the replies kept in sessions", "Close unused sessions" OR_RAISE(session_bytes_max), "session_bytes_max") \
+    X(SESSIONS,         "sessions",         CLUSTER, COUNT, "open sessions", "Close unused sessions" OR_RAISE(sessions_max), "sessions_max") \
+    X(STATE,            "state",            CLUSTER, BYTES, "the app's state", "Delete what is not needed" OR_RAISE(state_bytes_max), "state_bytes_max") \
+    X(UNCOMMITTED,      "uncommitted",      NODE,    BYTES, "entries that are not committed yet", "Start the missing nodes, send commands more slowly" OR_RAISE_ON_NODE(uncommitted_bytes_max), "uncommitted_bytes_max") \
+    X(WAITING_REQUESTS, "waiting_requests", NODE,    COUNT, "requests that wait for an answer", "Send requests more slowly" OR_RAISE_ON_NODE(waiting_requests_max), "waiting_requests_max") \
+    X(WORKER_MEMORY,    "worker_memory",    NODE,    BYTES, "the Lua values of api.lua in one worker", "Look for a table that only grows" OR_RAISE_ON_NODE(api_memory_max), "api_memory_max")
 /* clang-format on */
 
 enum limit {
@@ -60,6 +60,7 @@ struct limits {
 
 const char *limit_name(enum limit limit);    /* Returns the label in metrics, such as "state". */
 const char *limit_way_out(enum limit limit); /* Returns what an operator can do, as a sentence without a period. */
+const char *limit_setting(enum limit limit); /* Returns the name of the setting that raises the limit, or null. */
 bool limit_is_replicated(enum limit limit);  /* Is the limit the cluster's, and not one node's? */
 bool limit_is_near(struct limit_use use);    /* Has the use reached LIMIT_WARN_PERCENT? */
 /* Writes the warning for a limit that is near, without a subject: "uses 85% of the limit on ...". */

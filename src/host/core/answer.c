@@ -49,8 +49,15 @@ void answer_later(struct host *host, struct waiter *waiter, enum error_code code
 {
     waiter->code = code;
     waiter->message = message;
+    waiter->limit = LIMITS_COUNT;
     waiter_drop_body(waiter);
     waiter_move(&host->waiters, waiter, WAITER_ANSWERED);
+}
+
+void answer_at_limit(struct host *host, struct waiter *waiter, enum limit limit)
+{
+    answer_later(host, waiter, limit == LIMIT_COMMAND_SIZE ? ERROR_TOO_LARGE : ERROR_OVERLOADED, NULL);
+    waiter->limit = limit;
 }
 
 /* A refusal is about one attempt only, whether it comes from a host or from the app. */

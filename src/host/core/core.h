@@ -232,6 +232,8 @@ void answer_unknown(struct host *host, struct waiter *waiter); /* Answers TIMEOU
 void answer_superseded(struct host *host, struct waiter *waiter); /* Its entry can never be committed. */
 /* Refuses at the end of the turn, and so may be used within effects and host_submit. `message` is a literal or null. */
 void answer_later(struct host *host, struct waiter *waiter, enum error_code code, const char *message);
+/* Refuses likewise, with a message that names the limit's setting and its way out. */
+void answer_at_limit(struct host *host, struct waiter *waiter, enum limit limit);
 
 /* ---- monitor.c ---- */
 void monitor_turn(struct host *host);

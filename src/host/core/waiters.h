@@ -4,6 +4,7 @@
 #ifndef MOONCLAVE_HOST_CORE_WAITERS_H
 #define MOONCLAVE_HOST_CORE_WAITERS_H
 
+#include "base/types/limits.h"
 #include "base/types/request.h"
 #include "raft/types.h"
 
@@ -75,7 +76,7 @@ struct waiter {
     size_t expected_bytes;    /* its part of waiters->expected_bytes */
     enum error_code code;     /* ANSWERED */
     const char *message;      /* ANSWERED: a literal; null: the help text of the code */
-    const char *limit;        /* ANSWERED: the setting whose limit was reached; null: none */
+    enum limit limit;         /* ANSWERED: the limit that was reached; LIMITS_COUNT: none */
 };
 
 struct waiter_index {

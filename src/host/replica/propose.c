@@ -159,8 +159,9 @@ static void batch_refused(struct host *host, size_t count, enum error_code code)
         struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first;
         if (transferring || (waiter->uncertain && temporary && may_ask_again(host, waiter))) {
             park(host, waiter, retry_at(host));
+        } else if (code == ERROR_OVERLOADED) {
+            answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
         } else {
-            if (code == ERROR_OVERLOADED) waiter->limit = "uncommitted_bytes_max";
             answer_later(host, waiter, code, NULL);
         }
     }

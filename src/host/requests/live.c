@@ -396,10 +396,8 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
 /* The view stays, without a result, until it has paid for its run. */
 static void refuse(struct host *host, struct view *view)
 {
-    for (struct waiter *waiter; (waiter = view->waiters.first) != NULL;) {
-        waiter->limit = "client_memory_max";
-        answer_later(host, waiter, ERROR_OVERLOADED, NULL);
-    }
+    for (struct waiter *waiter; (waiter = view->waiters.first) != NULL;)
+        answer_at_limit(host, waiter, LIMIT_LIVE_RESULTS);
     host->requests->live->bytes -= view->bytes - (sizeof *view + view->query.size);
     view->bytes = sizeof *view + view->query.size;
     view->hash = 0;

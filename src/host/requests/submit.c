@@ -9,7 +9,6 @@
 
 #include <assert.h>
 #include <stdio.h>
-#include <string.h>
 
 #define ADMIN_WAITING_EXTRA 64
 
@@ -37,24 +36,18 @@ static const struct {
 
 /* ---- admission ---- */
 
-/* Operators' requests are accepted even when commands fill the limit, because then they are needed most. Live
- * queries wait for minutes, so they leave a part of the limit to other requests. */
-static enum error_code check_limits(const struct host *host, const struct request *request, const char **limit)
+/* Returns the limit that the request would exceed, or LIMITS_COUNT. Operators' requests are accepted even when commands
+ * fill a limit, because then they are needed most. Live queries wait for minutes, so they leave a part to others. */
+static enum limit exceeded_limit(const struct host *host, const struct request *request)
 {
     const struct waiters *waiters = &host->waiters;
     bool admin = request->kind == REQUEST_ADMIN;
     uint64_t count_max = host->settings.waiting_requests_max + (admin ? ADMIN_WAITING_EXTRA : 0);
     uint64_t bytes_max = host->settings.client_memory_max + (admin ? host->settings.entry_bytes_max : 0);
     if (request->kind == REQUEST_LIVE) count_max -= count_max / 8;
-    if (host->stop.stage != STOP_NONE) return ERROR_SHUTTING_DOWN;
-    if (host->wiped) return ERROR_UNAVAILABLE;
-    if (request->body.size > host->settings.entry_bytes_max) {
-        *limit = "entry_bytes_max";
-        return ERROR_TOO_LARGE;
-    }
-    if (waiters->count >= count_max) *limit = "waiting_requests_max";
-    if (waiters->bytes + request->body.size > bytes_max) *limit = "client_memory_max";
-    return *limit != NULL ? ERROR_OVERLOADED : ERROR_OK;
+    if (request->body.size > host->settings.entry_bytes_max) return LIMIT_COMMAND_SIZE;
+    if (waiters->bytes + request->body.size > bytes_max) return LIMIT_CLIENT_MEMORY;
+    return waiters->count >= count_max ? LIMIT_WAITING_REQUESTS : LIMITS_COUNT;
 }
 
 /* Returns until when a command may be sent again. A key expires, and a later retry would be done again, so half of its
@@ -85,15 +78,22 @@ static const char *malformed(const struct request *request)
     return valid ? NULL : "a sequence in a session is from 1 to 2^63 - 1";
 }
 
+static void accept_request(struct host *host, struct waiter *waiter, const struct request *request)
+{
+    waiter->body = payload_copy(request->body);
+    waiter->size = request->body.size;
+    host->waiters.bytes += waiter->size;
+    limit_peak_add(&host->requests->peaks.request, waiter->size, waiter->arrived_us);
+    if (request->kind == REQUEST_LIVE) live_admit(host, waiter);
+}
+
 void submit_admit(struct host *host, uint64_t request_id, const struct request *request, const struct raft_id *from)
 {
     uint64_t timeout_ms = request->timeout_ms != 0 ? request->timeout_ms : host->settings.request_timeout_ms;
-    const char *limit = NULL;
-    enum error_code code = check_limits(host, request, &limit);
+    enum limit limit = exceeded_limit(host, request);
     if (host->requests->arrivals_us == 0)
         host->requests->arrivals_us = host_now(host); /* the clock is read once per turn */
     struct waiter *waiter = waiter_new(&host->waiters, host->requests->arrivals_us + timeout_ms * 1000);
-    waiter->limit = limit;
     waiter->request_id = request_id;
     waiter->arrived_us = host->requests->arrivals_us;
     waiter->kind = request->kind;
@@ -110,17 +110,17 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
         assert(waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, WAITER_STATES) == NULL);
         waiter_index_add(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, waiter);
     }
-    const char *wrong = code == ERROR_OK ? malformed(request) : NULL;
-    if (wrong != NULL) code = ERROR_BAD_REQUEST;
-    if (code != ERROR_OK) {
-        answer_later(host, waiter, code, wrong);
-        return;
-    }
-    waiter->body = payload_copy(request->body);
-    waiter->size = request->body.size;
-    host->waiters.bytes += waiter->size;
-    limit_peak_add(&host->requests->peaks.request, waiter->size, waiter->arrived_us);
-    if (request->kind == REQUEST_LIVE) live_admit(host, waiter);
+    const char *wrong = malformed(request);
+    if (host->stop.stage != STOP_NONE)
+        answer_later(host, waiter, ERROR_SHUTTING_DOWN, NULL);
+    else if (host->wiped)
+        answer_later(host, waiter, ERROR_UNAVAILABLE, NULL);
+    else if (limit != LIMITS_COUNT)
+        answer_at_limit(host, waiter, limit);
+    else if (wrong != NULL)
+        answer_later(host, waiter, ERROR_BAD_REQUEST, wrong);
+    else
+        accept_request(host, waiter, request);
 }
 
 /* ---- routing ---- */
@@ -286,24 +286,15 @@ void submit_route(struct host *host)
 
 /* ---- deadlines and refusals ---- */
 
-static const char *way_out(const struct waiter *waiter)
-{
-    const char *setting = waiter->limit;
-    if (strcmp(setting, "client_memory_max") == 0)
-        return limit_way_out(waiter->live ? LIMIT_LIVE_RESULTS : LIMIT_CLIENT_MEMORY);
-    if (strcmp(setting, "entry_bytes_max") == 0) return limit_way_out(LIMIT_COMMAND_SIZE);
-    return limit_way_out(strcmp(setting, "uncommitted_bytes_max") == 0 ? LIMIT_UNCOMMITTED : LIMIT_WAITING_REQUESTS);
-}
-
 /* Names the limit that was reached and its value, so that users know what to change. */
 static void send_refusal(struct host *host, struct waiter *waiter)
 {
     char text[ERROR_TEXT_MAX], value[SETTING_TEXT_MAX];
     const char *message = waiter->message;
-    if (waiter->limit != NULL) {
-        const struct setting_row *row = settings_find(waiter->limit);
+    if (waiter->limit != LIMITS_COUNT) {
+        const struct setting_row *row = settings_find(limit_setting(waiter->limit));
         snprintf(text, sizeof text, "%s: %s is %s. %s", error_help(waiter->code), row->name,
-                 settings_format(row, settings_get(&host->settings, row), value), way_out(waiter));
+                 settings_format(row, settings_get(&host->settings, row), value), limit_way_out(waiter->limit));
         message = text;
     }
     answer_error(host, waiter, waiter->code, message);
@@ -322,8 +313,7 @@ void submit_expire(struct host *host)
         if (waiter->state == WAITER_ANSWERED) {
             send_refusal(host, waiter);
         } else if (waiter->state == WAITER_POSTPONED) {
-            waiter->limit = "client_memory_max";
-            answer_later(host, waiter, ERROR_OVERLOADED, NULL);
+            answer_at_limit(host, waiter, waiter->live ? LIMIT_LIVE_RESULTS : LIMIT_CLIENT_MEMORY);
         } else if (waiter->state == WAITER_WATCHING) {
             live_leave(host, waiter, true);
         } else if (waiter->deadline_us <= host->now_us && waits_for_machine(host, waiter)) {
