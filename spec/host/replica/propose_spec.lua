@@ -76,13 +76,38 @@ describe("commands of one turn", function()
 end)
 
 describe("too much", function()
-  it("uncommitted is refused: what fits is taken, the rest certainly not done", function()
+  it("uncommitted waits as long as commits make room, and keeps its order", function()
+    local w <close> = world.elected { settings = { uncommitted_bytes_max = 4096 } }
+    local request_ids, commands = {}, {}
+    for i = 1, 20 do
+      commands[i] = ("%03d"):format(i):rep(1000) -- Only one fits at a time.
+      request_ids[i] = w.n1:submit(commands[i])
+    end
+    w:settle()
+    for i = 1, 20 do assert.are.equal(("ok done %d %s"):format(i, commands[i]), w.n1:answer(request_ids[i])) end
+  end)
+
+  it("uncommitted is refused at a command's deadline", function()
+    local w <close> = world.elected { settings = { uncommitted_bytes_max = 4096 } }
+    w:isolate "n2"
+    w:isolate "n3"
+    w.n1:submit(("x"):rep(3000))
+    local hurried = w.n1:submit(("x"):rep(3000), { timeout_ms = 50 })
+    w:advance(49)
+    assert.is_nil(w.n1:answer(hurried))
+    w:advance(1)
+    assert.are.equal("overloaded", w.n1:answer(hurried))
+  end)
+
+  it("uncommitted is refused without a majority: what fits is taken, the rest certainly not done", function()
     local w <close> = world.elected { settings = { uncommitted_bytes_max = 4096 } }
     w:isolate "n2"
     w:isolate "n3"
     local request_ids = {}
     for i = 1, 10 do request_ids[i] = w.n1:submit(("x"):rep(928)) end -- 1,000 bytes each with the header
-    w.n1:turn()
+    w:advance(499)
+    assert.is_nil(w.n1:answer(request_ids[5]))
+    w:advance(101)
     for i = 1, 4 do assert.is_nil(w.n1:answer(request_ids[i])) end
     for i = 5, 10 do assert.are.equal("overloaded", w.n1:answer(request_ids[i])) end
     local late = w.n1:submit(("x"):rep(928))
@@ -100,9 +125,11 @@ describe("too much", function()
     local w <close> = single { settings = { uncommitted_bytes_max = 4096 } }
     local t = w.n1:submit(("x"):rep(10000))
     local u = w.n1:submit "small"
+    w.n1:turn()
+    assert.are.equal(10072, w.n1.host:status().uncommitted_bytes)
     w:settle()
     assert.is_truthy(w.n1:answer(t):match "^ok")
-    assert.are.equal("overloaded", w.n1:answer(u))
+    assert.is_truthy(w.n1:answer(u):match "^ok")
   end)
 
   it("for one entry is refused as too large, a query too", function()

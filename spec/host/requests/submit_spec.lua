@@ -115,16 +115,20 @@ describe("a leader that has no capacity for more", function()
     w.n2:turn()
     assert.equal(3, #w:take_forwards("n2")) -- n1 may have done them: nobody knows
     w:kill "n1"
-    w:elect "n2" -- the first of them is all that it takes beside its own first entry
-    local function done(i) return ("ok done %d %s"):format(i, large) end
-    assert.same({ done(1) }, { w.n2:answer(perhaps[1]), w.n2:answer(perhaps[2]), w.n2:answer(perhaps[3]) })
-    w:advance(150)
-    assert.same({ done(2), done(3) }, { w.n2:answer(perhaps[2]), w.n2:answer(perhaps[3]) })
-    w.n2:submit(large)
-    w.n2:submit(large)
-    local new = w.n2:submit("new", { session = s, sequence = 4 })
-    w.n2:turn()
+    local deliver = w.deliver
+    function w:deliver(packet) -- n3 is cut off as soon as n2 has proposed a command.
+      if w.n2.host:status().uncommitted_bytes >= 2048 then w:isolate "n3" end
+      return deliver(self, packet)
+    end
+    w:elect "n2"
+    w.deliver = deliver
+    local new = w.n2:submit(large, { session = s, sequence = 4 })
+    w:advance(600)
     assert.equal("overloaded", w.n2:answer(new))
+    for i = 1, 3 do assert.is_nil(w.n2:answer(perhaps[i])) end
+    w:heal "n3"
+    w:advance(300)
+    for i = 1, 3 do assert.equal(("ok done %d %s"):format(i, large), w.n2:answer(perhaps[i])) end
   end)
 
   it("takes sixty-four commands of a turn in one step", function()
@@ -179,7 +183,7 @@ describe("a limit", function()
         w.n1:turn()
       end
       local crowd, order = w.n1:submit(half), w.n1:admin("config", { command_steps_max = 1000000 })
-      w:settle()
+      w:advance(600)
       assert.same({ "overloaded", nil }, { w.n1:answer(crowd), w.n1:answer(order) })
       w:heal "n2"
       w:advance(500)
@@ -189,11 +193,16 @@ describe("a limit", function()
 
   it("of uncommitted bytes is met by what fills it to the byte", function()
     local w <close> = with { uncommitted_bytes_max = 4096 }
+    local function wait_in_vain()
+      w:pass(500)
+      w.n1:turn()
+    end
     local request_ids = {}
     for i = 1, 3 do request_ids[i] = w.n1:submit(half) end
     local batches = w.n1:counters().propose_steps
     w.n1:turn()
     assert.equal(batches + 1, w.n1:counters().propose_steps)
+    wait_in_vain()
     assert.same({ nil, nil, "overloaded" },
       { w.n1:answer(request_ids[1]), w.n1:answer(request_ids[2]), w.n1:answer(request_ids[3]) })
     names(w, request_ids[3], "uncommitted_bytes_max is 4KiB")
@@ -204,7 +213,7 @@ describe("a limit", function()
     local two = w.n1:submit(half)
     w.n1:turn()
     local three = w.n1:submit(half)
-    w.n1:turn()
+    wait_in_vain()
     assert.same({ nil, nil, "overloaded" }, { w.n1:answer(one), w.n1:answer(two), w.n1:answer(three) })
   end)
 

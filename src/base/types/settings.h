@@ -25,7 +25,7 @@
     X(heartbeat_ms,            100, 1, 60000, "ms", NODE, false, "how often an idle leader sends heartbeats; at most a third of election_timeout_ms") \
     X(append_bytes_max,        1048576, 1024, 67108864, "bytes", NODE, false, "maximum size of the entries in one append message") \
     X(append_window,           128, 1, 4096, "messages", NODE, true, "maximum number of append messages in flight to one follower") \
-    X(uncommitted_bytes_max,   67108864, 4096, 1073741824, "bytes", NODE, true, "maximum size of the entries that are not yet committed; further commands are refused") \
+    X(uncommitted_bytes_max,   67108864, 4096, 1073741824, "bytes", NODE, true, "maximum size of the entries that are not yet committed; further commands wait, and are refused if commits make no room") \
     X(log_cache_bytes_max,     67108864, 0, 1073741824, "bytes", NODE, true, "memory for the newest log entries, so that followers catch up without disk reads") \
     X(leases,                  0, 0, 1, "0 or 1", NODE, false, "1: reads with lease consistency use the leader's lease, if a majority of nodes has this set") \
     X(clock_drift_ppm,         10000, 0, 500000, "millionths", NODE, false, "maximum error of any node's clock rate; a higher value shortens leases") \

@@ -12,7 +12,7 @@ enum waiter_state {
 
     WAITER_ARRIVED,   /* new, or to be routed again */
     WAITER_PARKED,    /* no leader or no app yet; certainly not proposed */
-    WAITER_COMMAND,   /* part of this turn's proposal, or of a later one if disk space is short */
+    WAITER_COMMAND,   /* part of this turn's proposal, or of a later one if it waits for disk space or commits */
     WAITER_QUERY,     /* part of this turn's read */
     WAITER_STALE,     /* a query that may run on the state as it is */
     WAITER_ADMIN,     /* an operator's request, carried out in this turn */

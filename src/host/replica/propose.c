@@ -133,6 +133,7 @@ static enum error_code propose_batch(struct host *host, size_t count)
     host->batch->last = host->batch->entries[count - 1].index;
     host->batch->term = host->term;
     host->batch->time_ms = time_ms;
+    host->batch->proposed_us = host->now_us;
     host->counters.propose_steps++;
     host->counters.proposals += count;
     monitor_proposed(host, host->batch->entries[count - 1].index);
@@ -167,13 +168,18 @@ static void batch_refused(struct host *host, size_t count, enum error_code code)
     }
 }
 
-/* One batch, up to the limit of uncommitted bytes. If not even one command fits, all are refused. Returns false if
- * the commands must wait for disk space. */
+/* One batch, up to the limit of uncommitted bytes. Returns false if the commands must wait for disk space or commits.
+ *
+ * If commits have made no room for half an election timeout, all commands are refused. That is sooner than a leader
+ * without a majority steps down, so that clients hear of the limit. */
 static bool propose_commands(struct host *host)
 {
+    host->batch->awaits_commits = false;
     if (must_wait(host)) return false;
     size_t count = gather(host);
     if (count == 0) {
+        host->batch->awaits_commits = host->now_us < host->batch->proposed_us + timeouts_us(host, 1) / 2;
+        if (host->batch->awaits_commits) return false;
         batch_refused(host, host->waiters.lists[WAITER_COMMAND].count, ERROR_OVERLOADED);
         return true;
     }

@@ -99,6 +99,8 @@ struct batch {
     raft_index last; /* the last entry that the core accepted, with its term and time */
     raft_term term;
     uint64_t time_ms;
+    uint64_t proposed_us; /* when the core accepted that entry */
+    bool awaits_commits;  /* the waiting commands do not fit into uncommitted_bytes_max yet */
 };
 
 void propose_turn(struct host *host);

@@ -314,6 +314,8 @@ void submit_expire(struct host *host)
             send_refusal(host, waiter);
         } else if (waiter->state == WAITER_POSTPONED) {
             answer_at_limit(host, waiter, waiter->live ? LIMIT_LIVE_RESULTS : LIMIT_CLIENT_MEMORY);
+        } else if (waiter->state == WAITER_COMMAND && host->batch->awaits_commits) {
+            answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
         } else if (waiter->state == WAITER_WATCHING) {
             live_leave(host, waiter, true);
         } else if (waiter->deadline_us <= host->now_us && waits_for_machine(host, waiter)) {
