@@ -29,22 +29,22 @@ end
 
 -- Written at format level 1: a state of {a = 1, b = {true, "text"}}, a session, a key.
 local GOLDEN = base64 [[
-  bWNCMQEAAAAAAAEAyQAAAFGnv5TjgpGFzX0esqIBAAA3iXoli4Yg+R3IA58vAholAQAAAAAAAAAFAAAAAAAAAAEAAAAAAAAAEyf+BHDudKlr
-  FdB76jcsmKB2Tzp/eu1s8gMAAAAAAAAAAAAAAAAAAHkAAAAAAAAAFwQF4z/rcVuEqG91dGdvaW5nkKhwcmV2aW91cwCnc2VydmVyc5GGqWFk
+  bWNCMQEAAAAAAAEAyQAAAFGnv5TjgpGFzX0esqIBAAA3iXoli4Yg+f3zS5PJVkrcAQAAAAAAAAAFAAAAAAAAAAEAAAAAAAAAEyf+BHDudKkK
+  1l08UZ42P+c1FTYaI6Ds8gMAAAAAAAAAAAAAAAAAAHkAAAAAAAAAm8znH8AVaQiEqG91dGdvaW5nkKhwcmV2aW91cwCnc2VydmVyc5GGqWFk
   ZHJlc3Nlc5GTpG5vZGWpMTI3LjAuMC4xzVa5omlkom4xq2luY2FybmF0aW9uz2AAEwKijhGzpmxhYmVsc4CocHJpb3JpdHkApHJvbGUAp3Zl
-  cnNpb24BoRRpkKZAYOaJo2FwcIWmYnVuZGxlxJ2DpWZpbGVzgadmc20ubHVh2XRsb2NhbCBmc20gPSB7IGNvbW1hbmRzID0ge30gfQpmdW5j
+  cnNpb24BqMgUqfA5AEqJo2FwcIWmYnVuZGxlxJ2DpWZpbGVzgadmc20ubHVh2XRsb2NhbCBmc20gPSB7IGNvbW1hbmRzID0ge30gfQpmdW5j
   dGlvbiBmc20uY29tbWFuZHMucHV0KHN0YXRlLCBjKSBzdGF0ZVtjLmtleV0gPSBjLnZhbHVlIHJldHVybiB0cnVlIGVuZApyZXR1cm4gZnNt
   CqRoYXNoz/kghosleok3p3ZlcnNpb24BpmNvbmZpZ8QBgKVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAKkc2VlZM98k3g1HDckUahzZXF1
   ZW5jZQCnc2Vzc2lvbgCkdGVybQGndGltZV9tc88AAAGish51HaRoYXNo0/kghosleok3pWluZGV4AqVjaGFpbtPo+K9PBeIetahjbG9ja19t
   c88AAAGish59zaVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAWkc2VlZM8rjBb6nBsM8qhzZXF1ZW5jZQCnc2Vzc2lvbgCkdGVybQGndGlt
-  ZV9tc88AAAGish59zaxmZW5jZV9vZmZzZXQArGZvcm1hdF9sZXZlbAGuc2Vzc2lvbl9vZmZzZXTPAAHyTeDUcNyoc2Vzc2lvbnPPZNH/vt4o
-  d/ioc2V0dGluZ3ONr2Jsb2NrX2J5dGVzX21heM4BAAAAsmNvbW1hbmRfbWVtb3J5X21heM4QAAAAsWNvbW1hbmRfc3RlcHNfbWF4zgvrwgC1
+  ZV9tc88AAAGish59zaxmZW5jZV9vZmZzZXQArGZvcm1hdF9sZXZlbAGuc2Vzc2lvbl9vZmZzZXTPAAHyTeDUcNyoc2Vzc2lvbnPPaWL1AV0h
+  pF+oc2V0dGluZ3ONr2Jsb2NrX2J5dGVzX21heM4BAAAAsmNvbW1hbmRfbWVtb3J5X21heM4QAAAAsWNvbW1hbmRfc3RlcHNfbWF4zgvrwgC1
   aWRlbXBvdGVuY3lfYnl0ZXNfbWF4zgwAAACyaWRlbXBvdGVuY3lfbWF4X21zzgUmXACyaWRlbXBvdGVuY3lfbWluX21zzgAEk+CybWlncmF0
   ZV9tZW1vcnlfbWF4zkAAAACxbWlncmF0ZV9zdGVwc19tYXjOdzWUALFzZXNzaW9uX2J5dGVzX21heM4QAAAAsnNlc3Npb25fdGltZW91dF9t
   c84ANu6ArnNlc3Npb25fd2luZG93zICsc2Vzc2lvbnNfbWF4zScQr3N0YXRlX2J5dGVzX21heACFqGNsb2NrX21zzwAAAaKyHn3NqGtleV9o
   ZWFkxHgAAAAAAAAAAAAAAAAAAAAAIAAAAAAAAAABAAAAAAAAADxLAAAAAAAA4JMEAAAAAADgkwQAAAAAAAAAAAAAAAAAZ0gBkLq5QmbyDBuc
   +haMKwAAAAAAAAAAvjIeag7Uf1jP93MBw1zD5zxLAAAAAKeQK5n/EPizAcOka2V5c4Ckb3BlboHPAAHyTeDUcOCFpmFjdGl2Zc8AAAGish58
-  wqVmbG9vcgClb3duZXIApHJhbmsAp3JlcGxpZXOAp3ZlcnNpb24BgqFhAaFiksOkdGV4dG1jQkUAAAAAEabM2oIP7Eo=
+  wqVmbG9vcgClb3duZXIApHJhbmsAp3JlcGxpZXOAp3ZlcnNpb24BgqFhAaFiksOkdGV4dG1jQkUAAAAA/zyzZjwvOy0=
 ]]
 
 local function with_file(bytes, body)
@@ -97,10 +97,10 @@ describe("a backup's bytes", function()
     assert.equal(1798284672461, found.time_ms)
     assert.equal("\x82\xa1a\x01\xa1b\x92\xc3\xa4text", found.data:sub(-13))
     local text = expect.exit(0, verify(GOLDEN, "--json"))
-    for _, field in ipairs { '"app":"f920868b257a8937"', '"bytes":1010', '"checksum":"251a022f9f03c81d"',
+    for _, field in ipairs { '"app":"f920868b257a8937"', '"bytes":1010', '"checksum":"dc4a56c9934bf3fd"',
       '"cluster":"859182e394bfa751"', '"index":5', '"items":3', '"keys":1', '"sessions":1', '"term":1',
       '"members":[{"address":"127.0.0.1:22201","id":"n1","role":"voter"}]', '"session_window":128',
-      '"state_hash":"6ced7a7f3a4f76a0"', '"time_ms":1798284672461' } do
+      '"state_hash":"eca0231a361535e7"', '"time_ms":1798284672461' } do
       assert.matches(field, text, 1, true)
     end
     text = expect.exit(0, verify(GOLDEN))

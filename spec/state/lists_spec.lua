@@ -240,4 +240,19 @@ describe("a list", function()
     assert.not_equal(tree_of { { 0, 1 }, { 2, 0 } }:hash(), tree_of { { 0, 2 }, { 1, 0 } }:hash())
     assert.not_equal(tree_of { a = { b = 1 }, b = { a = 2 } }:hash(), tree_of { a = { b = 2 }, b = { a = 1 } }:hash())
   end)
+
+  it("has another hash for each place of a value in a table of tables, also if their keys are alike", function()
+    for _, format in ipairs { "%d", "k%02d", "key%05d", "key%013d" } do
+      local rows, seen = {}, {}
+      for row = 0, 15 do rows[format:format(row)] = { n = 0 } end
+      for row in pairs(rows) do
+        for column in pairs(rows) do
+          rows[row] = { n = 0, [column] = true }
+          local hash = tree_of(rows):hash()
+          assert.is_nil(seen[hash], row .. "." .. column)
+          seen[hash], rows[row] = row .. "." .. column, { n = 0 }
+        end
+      end
+    end
+  end)
 end)

@@ -18,6 +18,7 @@
 
 /* Arbitrary odd numbers that separate the types. */
 #define INTEGER_KEY 0x9e3779b97f4a7c15u
+#define STRING_KEY  0xc2b2ae3d27d4eb4fu
 static const uint64_t type_salts[] = {
     [STATE_NIL] = 0,
     [STATE_BOOLEAN] = 0x165667b19e3779f9u,
@@ -77,9 +78,11 @@ static uint64_t index_factor(int64_t index, unsigned depth)
     return factor;
 }
 
+/* The seeds of two depths must be far apart. XXH3 combines a seed with the bytes before it mixes them, so "k10" with
+ * one seed has the same hash as "k11" with the next, and two paths would share a monomial. */
 uint64_t key_factor(struct state_key key, unsigned depth)
 {
-    if (key.is_string) return hash_seeded(key.string.data, key.string.size, depth) & PRIME;
+    if (key.is_string) return hash_seeded(key.string.data, key.string.size, STRING_KEY * depth) & PRIME;
     return index_factor(key.integer, depth);
 }
 
