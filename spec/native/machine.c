@@ -47,6 +47,13 @@ static int machine_bytes(lua_State *L)
     return push_u64(L, self->machine.bytes(self->fsm));
 }
 
+/* machine:steps(): the most steps that a successful call has taken since the last time */
+static int machine_steps(lua_State *L)
+{
+    struct machine_object *self = check_machine(L, 1);
+    return push_u64(L, self->machine.take_peaks(self->fsm).steps);
+}
+
 static int machine_has(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
@@ -189,6 +196,7 @@ int luaopen_native_machine(lua_State *L)
         {"configure", machine_configure},
         {"apply_bytes", machine_apply_bytes},
         {"bytes", machine_bytes},
+        {"steps", machine_steps},
         {"has", machine_has},
         {"fail_allocation", machine_fail_allocation},
         {"pace", machine_pace},

@@ -207,6 +207,7 @@ static void subtree_attach(struct state *state, struct state_table *table, unsig
     table->digest = digest_of_sums(table);
     state->bytes += state_weight(table);
     state->grown += state_weight(table);
+    state->gap_growth += gap_weight(table);
 }
 
 void root_attach(struct state *state, struct state_table *root, uint64_t path)
@@ -238,6 +239,7 @@ static void visit_detach(struct state_key key, struct state_slot *slot, void *co
     struct state_table *table = slot->table;
     assert(table->status == TABLE_ATTACHED);
     state->bytes -= state_weight(table);
+    state->gap_growth -= gap_weight(table);
     table->status = TABLE_DELETED;
     table->owner = 0;
     pack_queue_remove(table);

@@ -292,6 +292,13 @@ static inline enum table_kind table_kind(const struct state_table *table)
     return table->undecided ? KIND_UNDECIDED : state_is_object(table) ? KIND_OBJECT : KIND_ARRAY;
 }
 
+/* The part of a table's weight that it would not have if all its integer keys were in the run. */
+static inline int64_t gap_weight(const struct state_table *table)
+{
+    const int64_t outside = table->count - table->string_keys - table->length;
+    return outside > 0 ? TREE_WEIGHT + outside * (ITEM_WEIGHT - RUN_WEIGHT) : 0;
+}
+
 /* A table stores an integer key plus its parent's origin, so that array_turn need not visit the tables in a list. */
 static inline void table_set_parent(struct state_table *table, const struct state_table *parent, struct state_key key)
 {
@@ -458,8 +465,9 @@ struct state {
     struct state_snapshot *snapshot; /* being written; null: none */
     uint32_t snapshots;              /* begun so far */
     uint64_t hash;
-    uint64_t bytes; /* the sum of all tables' weights */
-    uint64_t grown; /* added since begin; removals do not count */
+    uint64_t bytes;     /* the sum of all tables' weights */
+    uint64_t grown;     /* added since begin; removals do not count */
+    int64_t gap_growth; /* by how much the sum of all tables' gap_weight has changed since begin */
     uint64_t written;
     bool open;
     struct undo_record *undo_log;

@@ -74,6 +74,11 @@ uint64_t state_grown(const struct state *state)
     return state->grown;
 }
 
+int64_t state_gap_growth(const struct state *state)
+{
+    return state->gap_growth;
+}
+
 /* ---- changes ---- */
 
 static void change_loose(struct state_table *table, struct state_key key, struct state_value value)
@@ -96,12 +101,26 @@ static void fix_kind(struct state_table *table)
     table->object = state_is_object(table);
 }
 
-/* Updates the counts after a table's weight has changed. Tables out of the tree do not count in state_bytes. */
-static void weigh(struct state *state, const struct state_table *table, uint64_t before)
+struct weight {
+    uint64_t bytes;
+    int64_t of_gaps;
+};
+
+static struct weight weight_of(const struct state_table *table)
 {
-    uint64_t after = state_weight(table);
-    if (table->status == TABLE_ATTACHED) state->bytes += after - before;
-    if (after > before) state->grown += after - before;
+    return (struct weight){state_weight(table), gap_weight(table)};
+}
+
+/* Updates the counts after a table has changed, and returns the weight that it has gained, or 0. Tables out of the tree
+ * do not count in state_bytes. */
+static uint64_t weigh(struct state *state, const struct state_table *table, struct weight before)
+{
+    const struct weight after = weight_of(table);
+    if (table->status == TABLE_ATTACHED) {
+        state->bytes += after.bytes - before.bytes;
+        state->gap_growth += after.of_gaps - before.of_gaps;
+    }
+    return after.bytes > before.bytes ? after.bytes - before.bytes : 0;
 }
 
 static void value_out(struct state *state, struct state_table *table, struct state_key key,
@@ -110,14 +129,13 @@ static void value_out(struct state *state, struct state_table *table, struct sta
     if (slot->type != STATE_NIL && table->status == TABLE_ATTACHED) value_detach(state, table, key, slot);
 }
 
-/* The keys after a new gap in the run weigh more than before. They stay where they are, so they do not count as grown.
- */
+/* The keys after a new gap weigh more than before, but take no new memory. So they do not count as grown. */
 static struct state_item *remove_attached(struct state *state, struct state_table *table, struct state_key key,
                                           struct state_slot *gone)
 {
-    uint64_t weight = state_weight(table);
+    const struct weight weight = weight_of(table);
     struct state_item *item = table_remove(table, key, gone);
-    if (table->status == TABLE_ATTACHED) state->bytes += state_weight(table) - weight;
+    weigh(state, table, weight);
     value_out(state, table, item ? item_key(item) : key, gone);
     rehash(state, table);
     return item;
@@ -156,9 +174,9 @@ static void value_in(struct state *state, struct state_table *table, struct stat
 static void put_attached(struct state *state, struct state_table *table, struct state_key key, struct state_slot slot,
                          struct state_slot *gone, struct state_item **item)
 {
-    uint64_t weight = state_weight(table);
+    const struct weight weight = weight_of(table);
     *item = table_put(table, key, slot, gone);
-    weigh(state, table, weight);
+    state->grown += weigh(state, table, weight);
     value_out(state, table, key, gone);
     if (*item) slot = item_slot(*item); /* a record may have moved into the item */
     value_in(state, table, *item ? item_key(*item) : key, &slot);
@@ -486,7 +504,7 @@ static void undo_remove(struct state *state, const struct undo_record *record)
         put_attached(state, table, record->key, record->old, &nothing, &item);
         return;
     }
-    uint64_t weight = state_weight(table);
+    const struct weight weight = weight_of(table);
     table_restore_item(table, item, record->old);
     weigh(state, table, weight);
     struct state_slot slot = item_slot(item);
@@ -534,6 +552,7 @@ void state_begin(struct state *state)
     assert(!state->open && state->undo_count == 0);
     state->open = true;
     state->written = state->grown = 0;
+    state->gap_growth = 0;
 }
 
 /* Items stay in place during a transaction, because cursors and the undo log borrow their keys. */

@@ -136,6 +136,9 @@ uint64_t state_bytes(const struct state *state);
 /* What puts have added to state_bytes since begin, without subtracting removals: the transaction needs this memory
  * until its end. */
 uint64_t state_grown(const struct state *state);
+/* The part of the change of state_bytes since begin that is due to gaps. An integer key outside 1..n weighs more than
+ * one within, so one deletion or put in a list can change the weight of all the keys after it. */
+int64_t state_gap_growth(const struct state *state);
 /* Returns the records that were read or changed to their compact form, if there are more than `spared`. Invalidates
  * cursors, borrowed strings, and the pointers and tags of tables without a reference. Does nothing in a transaction. */
 void state_pack(struct state *state, size_t spared);

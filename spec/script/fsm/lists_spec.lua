@@ -1,4 +1,5 @@
--- The ends of a list in the state cost the same at every length.
+-- Lists in the state: their ends cost the same at every length, and no script can see how they are stored.
+local fsm = require "native.machine"
 local support = require "script.fsm.support"
 
 local APP = [[
@@ -58,5 +59,121 @@ describe("a long list", function()
     machine:configure { state_bytes_max = machine:bytes() }
     assert.equal("state_full", (machine:apply({ time = 1000 }, "run", "l[1] = nil l.more = true")))
     run(machine, "l[1] = nil")
+  end)
+
+  it("does not let a full state grow by the weight that the keys lose when a gap is closed", function()
+    local machine = filled(1000, "i")
+    machine:configure { state_bytes_max = machine:bytes() }
+    local function status(code) return (machine:apply({ time = 1000 }, "run", code)) end
+    assert.equal("state_full", status "l[1] = nil l[1] = ('x'):rep(10000)")
+    run(machine, "l[1] = nil")
+    assert.equal("state_full", status "l[1] = ('x'):rep(10000)")
+    assert.equal("state_full", status "l[1] = 1 state.more = ('x'):rep(10000)")
+    run(machine, "l[1] = 1")
+  end)
+end)
+
+describe("the iterator of pairs", function()
+  it("is next for any other arguments than its table and its last key", function()
+    assert.same({ 1, 2, 1, 2, 3, "a", "a", "x", "b" }, run(filled(3, "i"), [[
+      l.a, l.b, state.other = 0, 0, { x = 1 }
+      local step = pairs(l)
+      local keys = { (step(l)), (step(l, 1.0)), (step(l, nil)), (step(l, 1)), (step(l, 2)), (step(l, 3, "more")) }
+      assert(not pcall(step, l, 1.5) and not pcall(step, l, true))
+      keys[7], keys[8], l.a = step(l, 3), step(state.other), nil
+      keys[9] = step(l, "a")
+      assert(step(l, "b") == nil and step(l, "b") == nil)
+      return keys]]))
+  end)
+end)
+
+describe("random commands on lists of records", function()
+  local COMMANDS = tonumber(os.getenv "MOONCLAVE_COMMANDS" or 400)
+  local FSM = [[
+    local program, host = require "program", {}
+    function host.measured(t) return t end
+    function host.expire(t, key) pcall(expire, t, key, 2000) end
+    function host.touch(t) pcall(function() for _ in range(t, { reverse = true }) do end copy(t) end) end
+    return {
+      init = function() return { {}, {}, {}, named = {} } end,
+      commands = {
+        run = function(state, seed) return program(state, seed, host) end,
+        fail = function(state, seed) program(state, seed, host) return nil, "no" end,
+      },
+    }]]
+
+  local plain = { expire = function() end, touch = function() end }
+  local TO_FIRST_GAP = { __len = function(t)
+    local length = 0
+    while t[length + 1] ~= nil do length = length + 1 end
+    return length
+  end }
+  function plain.measured(t) return setmetatable(t, TO_FIRST_GAP) end
+
+  local function copy(t)
+    if type(t) ~= "table" then return t end
+    local made = {}
+    for key, inner in pairs(t) do made[key] = copy(inner) end
+    return made
+  end
+
+  local function contains(a, b)
+    if type(a) ~= "table" or type(b) ~= "table" then return a == b end
+    for key, inner in pairs(b) do
+      if not contains(a[key], inner) then return false end
+    end
+    return true
+  end
+
+  -- Returns a function that writes a piece of a snapshot. After the last piece it returns a machine restored from it.
+  local function snapshot(machine, bundle)
+    local expected, bytes, hash, parts = machine:encode(), machine:bytes(), machine:snapshot_begin(), {}
+    return function(work)
+      local more
+      parts[#parts + 1], more = machine:snapshot_step(work)
+      if more then return nil end
+      machine:snapshot_end()
+      local restored = fsm.new()
+      assert(restored:restore_begin(bundle, {}) == "ok" and restored:restore_feed(table.concat(parts)) == "ok")
+      assert.equal("ok", (restored:restore_finish({}, hash)))
+      assert(restored:encode() == expected and restored:bytes() == bytes, "the snapshot differs")
+      return restored
+    end
+  end
+
+  it("do what they do in plain Lua, and take the same steps on a machine that was restored", function()
+    local file <close> = assert(io.open(package.searchpath("script.fsm.lists_program", package.path)))
+    local files = { ["fsm.lua"] = FSM, ["program.lua"] = file:read "a" }
+    local program, bundle, machine = require "script.fsm.lists_program", fsm.bundle(files), support.machine(files)
+    local model, twin, write, missed = machine:state(), support.machine(files), nil, {}
+    for seed = 1, COMMANDS do
+      local where, hash, bytes = "seed " .. seed, machine:hash(), machine:bytes()
+      if seed % 3 == 0 then
+        local _, refusal = machine:apply({ time = 1000 }, "fail", -seed)
+        assert.same({ "no", hash, bytes }, { refusal.message, machine:hash(), machine:bytes() }, where)
+      end
+      local function outcome(of)
+        of:steps()
+        local status, reply = of:apply({ time = 1000 }, "run", seed)
+        return { status = status, reply = reply, steps = of:steps(), hash = of:hash(), bytes = of:bytes() }
+      end
+      local found = outcome(machine)
+      assert.same(found, outcome(twin), where)
+      assert.same(program(model, seed, plain), found.reply, where)
+      model = copy(model)
+      local stored = machine:state()
+      if not contains(model, stored) or not contains(stored, model) then assert.same(model, stored, where) end
+
+      missed[#missed + 1] = seed
+      if not write then write, missed = snapshot(machine, bundle), {} end
+      local restored = write(1 << seed % 14)
+      if restored then
+        for _, earlier in ipairs(missed) do restored:apply({ time = 1000 }, "run", earlier) end
+        twin, write = restored, nil
+      end
+    end
+    machine:advance { time = 2000 }
+    twin:advance { time = 2000 }
+    assert.same({ 0, machine:hash() }, { machine:expiries(), twin:hash() })
   end)
 end)

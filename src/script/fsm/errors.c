@@ -155,10 +155,17 @@ static bool exceeds_limit(const struct fsm *fsm)
     return max > 0 && bytes > max && bytes - max > max / 100 * fsm->overdraft_percent;
 }
 
+/* The keys after a gap in a list weigh more. A full state allows that weight to a command that only deletes. In return,
+ * a command that closes the gap cannot spend the weight on other data. */
+static bool has_grown(const struct state *state, uint64_t before)
+{
+    const int64_t growth = (int64_t)(state_bytes(state) - before);
+    return growth > state_gap_growth(state) || (growth > 0 && state_grown(state) > 0);
+}
+
 bool fsm_is_full(const struct fsm *fsm, uint64_t before)
 {
-    /* Deleting from a list makes the keys after the gap weigh more, but a full state must allow every deletion. */
-    if (state_bytes(fsm->state) <= before || state_grown(fsm->state) == 0) return false;
+    if (!has_grown(fsm->state, before)) return false;
     return exceeds_limit(fsm) || (fsm->entry.no_growth && (fsm->overdraft_percent == 0 || fsm->entry.overdrawn));
 }
 
