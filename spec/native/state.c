@@ -10,12 +10,13 @@
  *   tree:pack()                     table:release(packs)   drops the reference now, and may pack the record
  *   table:put_record(key, plain)    as put, through state_build_record if it is a record
  *   table:tag(new) -> old           a table that was packed has lost its tag
+ *   table:slots()                   the capacity of its array
  *   process_us()                    processor time of this process
  */
 #include "bindings/common/fields.h"
 #include "script/tree.h"
 #include "script/values.h"
-#include "state/state.h"
+#include "state/internal.h"
 #include "native/state_decode.h"
 
 #include <time.h>
@@ -202,6 +203,12 @@ static int table_length(lua_State *L)
 static int table_depth(lua_State *L)
 {
     lua_pushinteger(L, state_depth(to_table(L, 1)));
+    return 1;
+}
+
+static int table_slots(lua_State *L)
+{
+    lua_pushinteger(L, to_table(L, 1)->capacity);
     return 1;
 }
 
@@ -521,6 +528,7 @@ int luaopen_native_state(lua_State *L)
         {"count", table_count},
         {"length", table_length},
         {"depth", table_depth},
+        {"slots", table_slots},
         {"alive", table_alive},
         {"is_object", table_is_object},
         {"encode", table_encode},

@@ -210,6 +210,20 @@ describe("a list", function()
     assert_alike(tree_of(numbers(6000)), tree)
   end)
 
+  it("gives up its array as it is emptied, in any order", function()
+    for _, stride in ipairs { 1, -1, 7, 1237 } do
+      local tree = tree_of(numbers(3000))
+      local list = tree:root()
+      tree:begin()
+      for i = 0, 2999 do
+        list:put(i * stride % 3000 + 1, nil)
+        assert(list:slots() <= 16 * list:count(), stride)
+      end
+      tree:rollback()
+      assert_alike(tree_of(numbers(3000)), tree)
+    end
+  end)
+
   it("counts the same work for a gap, and saves as little for a snapshot, whatever its length", function()
     for _, length in ipairs { 3, 70000 } do
       local tree = tree_of(numbers(length))

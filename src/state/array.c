@@ -3,8 +3,9 @@
  * its first element without moving the others.
  *
  * Deleting an element leaves a hole. The holes are keys of a B+tree, which gives the length and the ranks of keys.
- * While more than half of the array is holes, each deletion moves a few elements from its end to the tree of integers.
- * They return when the run reaches them. So each element that moves is paid for by an earlier put or deletion.
+ * While more than half of the array is holes, each deletion of an integer key takes a few slots from its end, and moves
+ * their elements to the tree of integers. They return when the run reaches them. So each element that moves is paid for
+ * by an earlier put or deletion.
  *
  * Whether a key after the run is in the array depends on the table's history, so nothing that is counted may show it.
  */
@@ -62,7 +63,7 @@ void array_add(struct state_table *table, int64_t key, struct state_slot slot)
     table->length = table->holes ? (uint32_t)item_key(btree_select(table->holes, 0)).integer - 1 : table->span;
 }
 
-static void drain(struct state_table *table)
+void array_shrink(struct state_table *table)
 {
     for (unsigned i = 0; i < DRAINED_MAX && table->hole_count > table->span / 2; i++, table->span--) {
         const struct state_slot *last = array_slot(table, table->span);
@@ -70,6 +71,13 @@ static void drain(struct state_table *table)
             forget_hole(table, table->span);
         else
             btree_insert(&table->integers, item_new(state_key_integer(table->span), *last));
+    }
+    if (table->span == 0) {
+        memory_free(table->array);
+        table->array = NULL;
+        table->capacity = 0;
+    } else if (table->span < table->capacity / 4) {
+        resize(table, table->capacity / 2);
     }
 }
 
@@ -84,14 +92,7 @@ struct state_slot array_remove(struct state_table *table, int64_t key)
         btree_insert(&table->holes, item_new(state_key_integer(key), nothing));
         table->hole_count++;
     }
-    drain(table);
-    if (table->span == 0) {
-        memory_free(table->array);
-        table->array = NULL;
-        table->capacity = 0;
-    } else if (table->span < table->capacity / 4) {
-        resize(table, table->capacity / 2);
-    }
+    array_shrink(table);
     return removed;
 }
 

@@ -349,6 +349,7 @@ static inline struct state_slot *array_slot(const struct state_table *table, int
 /* Adds a key that is a hole, or span + 1. */
 void array_add(struct state_table *table, int64_t key, struct state_slot slot);
 struct state_slot array_remove(struct state_table *table, int64_t key); /* the caller owns the value */
+void array_shrink(struct state_table *table); /* Call this after deleting an integer key from the tree. */
 /* Returns the nearest key from `key` on that has a value, or a key outside 1..span. */
 int64_t array_seek(const struct state_table *table, int64_t key, bool reverse);
 void array_permute(struct state_table *table, const uint32_t *from, uint32_t count);

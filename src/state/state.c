@@ -207,7 +207,7 @@ static bool extend_last_record(struct state *state, const struct state_table *ta
     return true;
 }
 
-/* Returns the nth key of a PUT or a REMOVE, from 0 to `more`. */
+/* Returns the nth key of a PUT or a REMOVE, counted from 0 to its `more`. */
 static struct state_key record_key(const struct undo_record *record, unsigned nth)
 {
     return nth == 0 ? record->key : state_key_integer(record->key.integer + nth);
@@ -400,7 +400,7 @@ static uint64_t reorder(struct state *state, struct state_table *table, const ui
     return moved;
 }
 
-/* Two equal parts do not turn, because the inverse rotation would turn the ring further instead of back. */
+/* A rotation by half of the list moves all elements: if it turned the ring, its inverse would turn the same way. */
 uint32_t state_rotation_moves(const struct state_table *table, struct state_rotation rotation)
 {
     const uint32_t rest = rotation.count - rotation.by;

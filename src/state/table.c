@@ -206,6 +206,7 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
         } else {
             item_free(item);
             item = NULL;
+            array_shrink(table);
         }
     }
     count_values(table, old, &nothing);
