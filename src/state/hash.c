@@ -41,10 +41,13 @@ static uint64_t add(uint64_t a, uint64_t b)
     return a + b >= PRIME ? a + b - PRIME : a + b;
 }
 
+/* The operands are split at bit 31, because 32-bit platforms have no wider integer. 2^61 is 1 modulo PRIME. */
 static uint64_t multiply(uint64_t a, uint64_t b)
 {
-    __extension__ const unsigned __int128 product = (unsigned __int128)a * b;
-    return add((uint64_t)(product >> 61), (uint64_t)product & PRIME);
+    const uint64_t a_high = a >> 31, a_low = a & 0x7fffffff, b_high = b >> 31, b_low = b & 0x7fffffff;
+    const uint64_t middle = a_high * b_low + a_low * b_high;
+    const uint64_t sum = 2 * a_high * b_high + (middle >> 30) + ((middle & 0x3fffffff) << 31) + a_low * b_low;
+    return add(sum >> 61, sum & PRIME);
 }
 
 /* The inverse is base^(PRIME - 2), by Fermat's little theorem. */

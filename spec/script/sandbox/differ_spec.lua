@@ -8,11 +8,11 @@ local function output(command)
 end
 
 describe("random programs", function()
-  -- After a change to the grammar, take the checksum from Lua 5.4.8, as scripts/verify/lua-diff/run does.
+  -- After a change to the grammar or the state hash, take the checksum from Lua 5.4.8, as scripts/verify/lua-diff/run does.
   -- The preloaded module gives Lua the program's pow: the C library's depends on the processor.
   it("have the outcomes that they have in Lua 5.4.8 without fused multiply-add", function()
     local preload = ('LD_PRELOAD="$LD_PRELOAD %s/spec/native/machine.so" '):format(shell.build)
-    assert.equal("3828664578 977672\n", output(preload ..
+    assert.equal("3300190072 973031\n", output(preload ..
       'LUA_PATH="scripts/verify/?.lua;$LUA_PATH" lua5.4 scripts/verify/lua-diff/side.lua sandbox 5000 | cksum'))
   end)
 
