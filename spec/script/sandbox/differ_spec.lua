@@ -8,7 +8,7 @@ local function output(command)
 end
 
 describe("random programs", function()
-  -- After a change to the grammar or the state hash, take the checksum from Lua 5.4.8, as scripts/verify/lua-diff/run does.
+  -- After a change to the grammar or the hash, take the checksum from Lua 5.4.8, as scripts/verify/lua-diff/run does.
   -- The preloaded module gives Lua the program's pow: the C library's depends on the processor.
   it("have the outcomes that they have in Lua 5.4.8 without fused multiply-add", function()
     local preload = ('LD_PRELOAD="$LD_PRELOAD %s/spec/native/machine.so" '):format(shell.build)
