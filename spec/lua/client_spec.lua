@@ -291,6 +291,11 @@ describe("a stock lua5.4", function()
     cluster.write_file(c.folder .. "/coroutines.lua", COROUTINES)
     code, text = cluster.execute(lua { c.folder .. "/coroutines.lua", table.unpack(addresses) })
     assert.are.same({ 0, "100\n" }, { code, text })
+    -- luv 1.44 crashes if the client's finalizer stops a handle that was finalized before.
+    cluster.write_file(c.folder .. "/unclosed.lua", [[local moonclave = require "moonclave"
+      require "luv"
+      CLIENT = moonclave.luv(assert(moonclave.connect { addresses = { arg[1] } }))]])
+    expect.exit(0, cluster.execute(lua { c.folder .. "/unclosed.lua", addresses[1] }))
     c:kill(table.unpack(c.names))
     text = expect.exit(1, cluster.execute(program, arguments))
     assert.is_truthy(text:find("unavailable: no node answers", 1, true), text)

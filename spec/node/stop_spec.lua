@@ -56,8 +56,8 @@ describe("a node told to stop", function()
     local handle
     handle = uv.spawn(cluster.program, {
       args = c:arguments("n1", { "--stop-with-stdin" }), stdio = { input, nil, nil },
-    }, function(status)
-      code = status
+    }, function(status, signal)
+      code = status + signal
       handle:close()
     end)
     cluster.eventually("it is ready", function()

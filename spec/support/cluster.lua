@@ -203,6 +203,7 @@ M.program = (os.getenv "MOONCLAVE_BUILD" or "build") .. "/moonclave"
 if not M.program:match "^/" then M.program = uv.cwd() .. "/" .. M.program end
 
 -- Starts a program, with its output in a file. Returns { pid, exited, code, signal, log }.
+-- As in a shell, the code of a process that a signal has ended is 128 plus that signal.
 function M.process(path, arguments, options)
   options = options or {}
   local log = options.log or os.tmpname()
@@ -218,7 +219,7 @@ function M.process(path, arguments, options)
   local handle, pid = uv.spawn(path, {
     args = arguments, cwd = options.cwd, env = environment, stdio = { nil, file, file },
   }, function(code, signal)
-    process.exited, process.code, process.signal = true, code, signal
+    process.exited, process.code, process.signal = true, signal == 0 and code or 128 + signal, signal
     process.handle:close()
     if process.on_exit then process.on_exit() end
   end)

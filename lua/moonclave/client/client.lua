@@ -337,6 +337,7 @@ function client:use_luv()
   check.open(self)
   if self.waiter.uv then return self end
   self.waiter = waiters.luv(self.connections, check.luv("luv"), self.waiter.set)
+  self:renew_finalizer()
   return self
 end
 
@@ -413,8 +414,8 @@ function client:close() close(self, CLOSE_S) end
 client.__close = function(self) close(self, CLOSE_S) end
 
 -- Closes a client that the script has not closed, without waiting. Objects that are collected together are finalized in
--- the reverse order of their creation. The finalizer must run before those of the channels, so the client creates a new
--- finalizer after each new channel.
+-- the reverse order of their creation. The finalizer must run before those of the channels and of luv's handle, so the
+-- client creates a new finalizer after each of them.
 local finalizer = { __gc = function(self)
   if self.client then close(self.client, nil) end
 end }
