@@ -471,8 +471,8 @@ describe("Ctrl-C", function()
       end
       words[#words + 1] = "--addr=" .. nodes[1].address
       process = cluster.process(cluster.program, words)
-      local status, signal = cluster.wait(process)
-      code, text = signal ~= 0 and signal + 128 or status, cluster.read_file(process.log)
+      code = cluster.wait(process)
+      text = cluster.read_file(process.log)
       os.remove(process.log)
     end)
     return code, text, table.concat(asked, " ")
