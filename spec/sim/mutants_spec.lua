@@ -15,7 +15,7 @@ local LIKELY = {
   deploy_not_skipped = 37, failed_write_ignored = 15, full_disk_campaigns = 44, full_disk_leads = 12,
   keys_by_clock = 138, keys_shared = 27, lease_after_transfer = 797, lease_in_transfer = 106, no_check_quorum = 258,
   old_term_result = 34, old_timeout_now = 11, old_vote_counted = 34, own_promise_counted = 33, policy_believed = 194,
-  progress_kept = 110, rejoined_trusted = 1554, salt_compared = 51, session_outlives = 40,
+  progress_kept = 565, rejoined_trusted = 1554, salt_compared = 51, session_outlives = 40,
   settings_checked_once = 115, stale_read = 56, stranger_heeded = 918, timers_half_seen = 19,
   transfer_outlives_term = 16, truncate_without_conflict = 53, ungated_vote = 482, ungated_vote_request = 87,
   word_forgotten = 42,
