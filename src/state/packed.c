@@ -87,7 +87,7 @@ bool packed_overwrite(struct packed *packed, const struct state_field *field, st
     struct buffer out = {.data = bytes, .capacity = sizeof bytes};
     state_encode_value(field->value, &out);
     if (out.size != place.size) return false;
-    memcpy(packed->bytes + (place.data - packed->bytes), bytes, out.size);
+    memcpy(packed->bytes + (place.data - packed->bytes), out.data, out.size);
     return true;
 }
 

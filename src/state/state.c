@@ -276,8 +276,9 @@ static bool overwrite(struct state *state, struct state_table *view, struct stat
 }
 
 /* Changes a view without expanding it. Returns false if the value does not fit. */
-static bool change_in_place(struct state *state, struct state_table *view, struct state_field field)
+static bool change_in_place(struct state_table *view, struct state_field field)
 {
+    struct state *state = view->pack_queue->state;
     struct state_field old;
     assert(state->open);
     save_view(state, view);
@@ -300,7 +301,7 @@ bool state_put(struct state *state, struct state_table *table, struct state_key 
         if (!returns) fix_kind(value.table);
     }
     const bool is_attached_view = table->is_view && table->status == TABLE_ATTACHED;
-    if (is_attached_view && change_in_place(state, table, (struct state_field){key, value})) return true;
+    if (is_attached_view && change_in_place(table, (struct state_field){key, value})) return true;
     const bool was_view = prepare_change(state, table);
     if (table->status < TABLE_ATTACHED) {
         assert(!table->undecided);
