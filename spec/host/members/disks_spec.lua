@@ -78,3 +78,21 @@ describe("a command that waits for disk space", function()
     assert.equal(0, #w.n2.machine.commands)
   end)
 end)
+
+describe("a requested snapshot that does not fit", function()
+  -- Asks for a snapshot after n1 has found its disk full. The disk has `disk_bytes` from then on.
+  local function outcome(disk_bytes)
+    local w <close> = world.cluster { disk_bytes = 1 << 30 }
+    support.write(w, 5, 10000)
+    w.n1.disk_bytes = 60000
+    w:advance(1500)
+    local request_id = w.n1:admin("snapshot", {})
+    w:settle()
+    w.n1.disk_bytes = disk_bytes
+    w:advance(3000)
+    return (w.n1:reply_to(request_id))
+  end
+
+  it("waits for space that is being freed", function() assert.equal("ok", outcome(1 << 30)) end)
+  it("is refused if no space comes", function() assert.equal("disk_full", outcome(60000)) end)
+end)

@@ -221,6 +221,7 @@ struct snapshots {
     struct log_sample samples[LOG_SAMPLES]; /* a ring whose oldest sample is at sample_at; index 0: unused */
     size_t sample_at;
     uint64_t again_us;        /* when to try again after a refusal */
+    uint64_t asked_us;        /* since when requests for a snapshot are waiting */
     uint64_t check_us;        /* when to check whether the node has been idle */
     raft_index checked_index; /* the applied index at the last such check */
     uint64_t checked_bytes;   /* `bytes` at that check */

@@ -20,6 +20,7 @@
 
 #define LAST_PIECE_BYTES (2u << 20) /* the size of one write while the node stops */
 #define REPLAY_BYTES     2048       /* writing so much of a snapshot takes about as long as replaying one entry */
+#define SPACE_TIMEOUTS   2          /* election timeouts that a requested snapshot waits for disk space */
 #define IDLE_TIMEOUTS    5          /* election timeouts over which the load is measured */
 #define IDLE_ENTRIES     100        /* the most entries that an idle node applies in that time */
 #define IDLE_BYTES       (1u << 20) /* the most bytes of those entries */
@@ -38,6 +39,7 @@ void snapshot_ask(struct host *host, struct waiter *waiter)
                      "a backup is being restored: no snapshots and no backups until that is done, or given up with "
                      "`moonclave restore --abort`");
     } else {
+        if (host->waiters.lists[WAITER_SNAPSHOT].count == 0) host->snapshots->asked_us = host->now_us;
         waiter->number = 0;
         waiter->min_index = host->apply->applied;
         waiter_move(&host->waiters, waiter, WAITER_SNAPSHOT);
@@ -118,10 +120,18 @@ static bool serves_repair(const struct host *host)
     return host->now_us < host->divergence->serving.until_us && host->space.keep != RAFT_KEEP_NOTHING;
 }
 
+/* The disk may look full only because the last snapshot's predecessor and log are still being deleted, or because it
+ * was not measured since. So a requested snapshot that may not fit waits a little before it is tried. */
+static bool request_is_due(const struct host *host)
+{
+    return space_fits(&host->space, host->space.high, 0) ||
+           host->now_us >= host->snapshots->asked_us + timeouts_us(host, SPACE_TIMEOUTS);
+}
+
 static bool is_due(const struct host *host, bool idle)
 {
     const struct snapshots *snapshots = host->snapshots;
-    if (host->waiters.lists[WAITER_SNAPSHOT].count > 0) return true;
+    if (host->waiters.lists[WAITER_SNAPSHOT].count > 0 && request_is_due(host)) return true;
     if (host->now_us < snapshots->again_us) return false;
     if (serves_repair(host)) return false;
     if (host->space.known && !host->space.may_snapshot) return false;
