@@ -253,7 +253,8 @@ local function versions()
   local list, postgres = {}, (pgbench.programs or "") .. "postgres"
   for _, peer in ipairs { { "redis", "redis-server" }, { "etcd", "etcd" }, { "postgres", postgres } } do
     local name, program = table.unpack(peer)
-    local code, text = shell.run("%s --version", program)
+    -- Postgres hangs if the sanitizers of the specs are preloaded.
+    local code, text = shell.run("env -u LD_PRELOAD %s --version", program)
     if code == 0 and not absent[name] then list[#list + 1] = TITLES[name] .. " " .. text:match "%d[%d.]+" end
   end
   if baseline then list[#list + 1] = "the baseline is " .. (options.against ~= "" and baseline or BASELINE) end
