@@ -93,7 +93,7 @@ struct host_disk {
 /* What the owner deletes before it measures the disk. */
 struct host_release {
     bool spare;                /* the history, and files that are only kept to be used again */
-    bool history;              /* the history before the newest snapshot, which the log after it has made unnecessary */
+    bool history;              /* the snapshots and the log before the newest snapshot, kept only for replays */
     bool incoming;             /* a snapshot that was received in part */
     raft_index backups_before; /* snapshots before this index that only backups read; those backups fail */
 };

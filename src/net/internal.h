@@ -76,7 +76,7 @@ struct net_stream {
     struct buffer plain;                    /* gathered in this turn, to be encrypted into `output` */
     struct buffer output;                   /* gathered in this turn */
     struct buffer flight;                   /* output that the system could not take at once */
-    size_t flight_start;                    /* so many bytes of `flight` were taken at once */
+    size_t flight_start;                    /* bytes at the start of `flight` that the system has taken already */
     bool writing;                           /* `flight` is being written */
     struct piece *first_piece, *last_piece; /* the backlog, which follows `plain` and `output` */
     size_t backlog_shared;                  /* shared bytes of the backlog that are not taken yet */

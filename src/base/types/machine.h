@@ -26,7 +26,7 @@ struct machine_entry {
     uint64_t session;      /* 0: none */
     uint64_t sequence;
     bool no_growth; /* disk space is short: what makes the state larger is refused with STATE_FULL */
-    bool overdrawn; /* that also holds for commands that call ctx.overdraw */
+    bool overdrawn; /* disk space is so short that commands which call ctx.overdraw may not grow the state either */
 };
 
 /* The version numbers in the app's code; 0: none. */

@@ -195,7 +195,7 @@ static __attribute__((noinline)) void *resize(struct budget *budget, void *block
     return resized;
 }
 
-/* Two of three calls free a block, or the empty part of a table. They need not save the registers of resize. */
+/* Most calls only free a block. Resizing is a separate function, so that those calls stay cheap. */
 void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
 {
     struct budget *budget = context;
