@@ -288,4 +288,15 @@ function M.markdown(rows)
   end
 end
 
+-- Appends a row to `rows` for each system: its median rate, latencies and processor times.
+function M.add_details(rows, title, group, results)
+  for i, c in ipairs(group) do
+    local cells = { i == 1 and title or "", c.title }
+    for j, field in ipairs { "rate", "p50_ms", "p99_ms", "server_us", "client_us" } do
+      cells[j + 2] = M.median(results[c.name], field)
+    end
+    rows[#rows + 1] = cells
+  end
+end
+
 return M

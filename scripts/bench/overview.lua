@@ -94,13 +94,7 @@ local function compare(title, group, work)
     work.keys = c.keys
     return kit.measure(c, work)
   end)
-  for i, c in ipairs(group) do
-    local cells = { i == 1 and title or "", c.title }
-    for j, field in ipairs { "rate", "p50_ms", "p99_ms", "server_us", "client_us" } do
-      cells[j + 2] = kit.median(results[c.name], field)
-    end
-    details[#details + 1] = cells
-  end
+  kit.add_details(details, title, group, results)
   return results
 end
 

@@ -9,13 +9,7 @@ local ratios = { { "", "Redis per second", "3 nodes", "min to max", "at the lead
 local details = { { "", "system", "per second", "p50 ms", "p99 ms", "servers' µs each", "clients' µs each" } }
 
 local function report(title, subjects, results)
-  for i, c in ipairs(subjects) do
-    local cells = { i == 1 and title or "", c.title }
-    for j, field in ipairs { "rate", "p50_ms", "p99_ms", "server_us", "client_us" } do
-      cells[j + 2] = kit.median(results[c.name], field)
-    end
-    details[#details + 1] = cells
-  end
+  kit.add_details(details, title, subjects, results)
   local function ratio(name) return kit.number(kit.median(results[name], "rate", results.redis)) .. "x" end
   local _, min, max = kit.median(results.spread, "rate", results.redis)
   ratios[#ratios + 1] = { title, kit.median(results.redis, "rate"), ratio "spread",
