@@ -2,7 +2,7 @@ std = "lua54"
 max_line_length = 120
 exclude_files = { "build", "build-*" }
 
--- State machines run in a sandbox: no os, io, coroutine or debug, and a few functions of their own.
+-- State machines run in a sandbox: no clock, io, coroutine or debug, and a few functions of their own.
 stds.fsm = {
   read_globals = {
     "range", "at", "rank", "key", "unkey",
@@ -10,14 +10,29 @@ stds.fsm = {
     "select", "setmetatable", "string", "table", "tonumber", "tostring", "type", "utf8", "xpcall",
     "expire", "expires",
     "count", "copy", "load", "moonclave", "null", "rawequal", "rawget", "rawlen", "rawset",
+    os = { fields = { "date", "time" } },
   },
 }
 files["examples/**/fsm.lua"] = { std = "fsm" }
+files["examples/chat"] = { read_globals = { "key", "moonclave" } }
 files["examples/redis"] = { std = "fsm" }
 files["examples/counter"] = { std = "fsm" }
+files["lua/moonclave/failures.lua"] = { std = "fsm" }
+files["lua/moonclave/app.lua"] = { std = "fsm", read_globals = { debug = { fields = { "traceback" } } } }
+for _, module in ipairs { "limiter", "locks", "queue", "scheduler" } do
+  files["lua/moonclave/" .. module .. "/init.lua"] = { std = "fsm" }
+end
 files["lua/moonclave/cli/new"] = { std = "+fsm+busted" }
 files["scripts/bench/tpcb"] = { std = "fsm" }
+files["scripts/bench/workflows/fsm.lua"] = { std = "fsm" }
+files["lua/moonclave/workflows"] = { std = "fsm", read_globals = { "debug" } }
+files["lua/moonclave/workflows/api.lua"] = { std = "lua54", read_globals = { "moonclave", "sleep" } }
+files["lua/moonclave/workflows/sim.lua"] = { std = "lua54" }
+files["examples/orders/sim.lua"] = { read_globals = { "count" } }
+files["lua/moonclave_client"] = { std = "min", read_globals = { "ngx", "vim", math = { fields = { "type" } } } }
+files["lua/moonclave_client/neovim.lua"] = { std = "luajit" }
 files["spec"] = { std = "+busted" }
+files["spec/workflows/mixed"] = { std = "fsm" }
 files["spec/support/ledger"] = { std = "fsm" }
 files["spec/sim/timed/fsm.lua"] = { std = "fsm" }
 files["spec/sim/timed/alarms.lua"] = { std = "fsm" }

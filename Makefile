@@ -27,11 +27,19 @@ INCLUDE_DIRS ?=
 LIBRARY_DIRS ?=
 PKG_CONFIG ?= pkg-config
 LUA_PKG    ?= $(shell for p in lua5.4 lua-5.4 lua54 lua; do $(PKG_CONFIG) --exists "$$p" 2>/dev/null && { echo $$p; break; }; done)
+# llhttp or http_parser
+HTTP_PARSER ?= $(shell $(PKG_CONFIG) --exists 'libllhttp >= 9' 2>/dev/null && echo llhttp || echo http_parser)
+ifeq ($(HTTP_PARSER),llhttp)
+HTTP_CFLAGS := -DMOONCLAVE_LLHTTP $(shell $(PKG_CONFIG) --cflags libllhttp 2>/dev/null)
+HTTP_LIBS   := $(shell $(PKG_CONFIG) --libs libllhttp 2>/dev/null || echo -lllhttp)
+else
+HTTP_LIBS   := -lhttp_parser
+endif
 PKG_CFLAGS := $(shell $(PKG_CONFIG) --cflags $(LUA_PKG) libuv sqlite3 jansson libxxhash openssl mpfr libcurl 2>/dev/null)
 LUA_LIBS   := $(shell $(PKG_CONFIG) --libs $(LUA_PKG) 2>/dev/null)
-LIBS       := $(shell $(PKG_CONFIG) --libs libuv sqlite3 jansson openssl 2>/dev/null) -lhttp_parser -lz -lmpfr -lm -lpthread
+LIBS       := $(shell $(PKG_CONFIG) --libs libuv sqlite3 jansson openssl 2>/dev/null) $(HTTP_LIBS) -lz -lmpfr -lm -lpthread
 CURL_LIBS  := $(shell $(PKG_CONFIG) --libs libcurl 2>/dev/null || echo -lcurl)
-STATIC_LIBS = $(shell $(PKG_CONFIG) --static --libs $(LUA_PKG) libuv-static sqlite3 jansson openssl mpfr) -lhttp_parser
+STATIC_LIBS = $(shell $(PKG_CONFIG) --static --libs $(LUA_PKG) libuv-static sqlite3 jansson openssl mpfr) $(HTTP_LIBS)
 
 SEARCHED   := $(patsubst %,-isystem %,$(filter-out /usr/include,$(sort $(INCLUDE_DIRS))))
 override LDFLAGS += $(patsubst %,-L%,$(filter-out /usr/lib,$(sort $(LIBRARY_DIRS))))
@@ -77,7 +85,7 @@ SIM_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/sim/*.c)
 EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path examples/kv/sim.lua) \
                   lua/moonclave/guide/README.md)
 
-.PHONY: all program modules natives release static check test asan mutants fuzz bench compare-redis compare-lua \
+.PHONY: needs all program modules natives release static check test asan mutants fuzz bench compare-redis compare-lua \
         seeds soak reference format lint lint-lua lint-c lint-format clean help install uninstall
 all: program
 
@@ -105,17 +113,29 @@ $(BUILD)/static/http_client.o: $(SOURCE)/worker/http_client.c
 	$(CC) $(CFLAGS) -DMOONCLAVE_WITHOUT_CURL -MMD -MP -c -o $@ $<
 
 # These files change only when their value does. A new commit compiles no C; a new version only the files that name it.
-$(BUILD)/VERSION $(BUILD)/COMMIT: FORCE
+$(BUILD)/VERSION $(BUILD)/COMMIT $(BUILD)/HTTP_PARSER: FORCE
 	@mkdir -p $(@D); now='$($(@F))'; [ "$$now" = "$$(cat $@ 2>/dev/null)" ] || printf %s "$$now" >$@
 $(patsubst src/%.c,$(BUILD)/%.o,$(shell grep -rl --include='*.c' MOONCLAVE_VERSION src)): $(BUILD)/VERSION
+$(BUILD)/protocol/http/parser.o: $(BUILD)/HTTP_PARSER
+$(BUILD)/protocol/http/parser.o: override CFLAGS += $(HTTP_CFLAGS)
 FORCE:
+
+# `needs` stops make before the first file is compiled if the compiler finds another Lua than 5.4, or no HTTP parser.
+# $(call last_line,HEADER,TEXT) is TEXT as the preprocessor sees it after that header, or nothing without the header.
+last_line = $(shell echo '$(2)' | $(CC) $(CFLAGS) $(HTTP_CFLAGS) -include $(1) -E -P - 2>/dev/null | tail -n 1)
+LUA_FOUND = $(filter 5%,$(shell echo $$(($(or $(call last_line,lua.h,LUA_VERSION_NUM),0))) | sed 's/0/./'))
+needs:
+	$(if $(filter 5.4,$(LUA_FOUND)),,$(error Moonclave needs Lua 5.4, but the compiler finds \
+	    $(if $(LUA_FOUND),Lua $(LUA_FOUND),no lua.h): run scripts/deps, or set LUA_PKG to pkg-config's name for Lua 5.4))
+	$(if $(call last_line,$(HTTP_PARSER).h,found),,$(error Moonclave needs llhttp or http-parser: run scripts/deps))
+	@:
 
 # src/script/library.c reads it, and describes the format.
 $(BUILD)/embedded.s: $(EMBEDDED) Makefile $(BUILD)/COMMIT
 	@mkdir -p $(@D)
 	@{ echo '.section .rodata'; printf '.globl library_commit\nlibrary_commit: .asciz "%s"\n' '$(COMMIT)'; \
 	echo '.globl library_files'; echo 'library_files:'; \
-	for file in $(filter %.lua %.txt %.md %.html %.css %.js %.svg,$^); do \
+	for file in $(filter %.lua %.txt %.md %.html %.css %.js %.ts %.svg,$^); do \
 	    printf '.asciz "%s"\n.long 2f - 1f\n1: .incbin "%s"\n2:\n' "$${file#lua/}" "$$file"; \
 	done; \
 	echo '.byte 0'; echo '.section .note.GNU-stack,"",%progbits'; } >$@
@@ -136,6 +156,14 @@ $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/bindings/simcore.o $(SIM_OBJ) $(ARC
 	@mkdir -p $(@D)
 	$(CC) $(LDFLAGS) -shared -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
+# The test kit has the Lua library inside, as the program has. The Lua states of an app do not see the search path of the
+# program that runs a spec, and the launcher of a rock sets that path only for itself.
+$(BUILD)/lua/moonclave/fsm.so $(BUILD)/lua/moonclave/simcore.so: $(BUILD)/embedded.o
+
+# The test kit runs the server of a node (src/bindings/sim/front.c).
+$(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so: \
+    $(filter $(BUILD)/net/% $(BUILD)/server/% $(BUILD)/worker/protocol.o,$(PROGRAM_OBJ))
+
 # The node's threads, for their spec: all of the node that a module may know.
 $(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/retention.o)
 
@@ -152,11 +180,11 @@ $(ARCHIVE): $(CORE_OBJ) $(SHARED_OBJ)
 	@rm -f $@
 	ar rcs $@ $^
 
-$(BUILD)/%.o: $(SOURCE)/%.c
+$(BUILD)/%.o: $(SOURCE)/%.c | needs
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) -MMD -MP -c -o $@ $<
 
-$(BUILD)/native/%.o: spec/native/%.c
+$(BUILD)/native/%.o: spec/native/%.c | needs
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) -Ispec -MMD -MP -c -o $@ $<
 
@@ -166,6 +194,9 @@ clean:
 	rm -rf $(BUILD)
 
 # ---- for people ----
+# `moonclave env` sets these, and Lua would prefer them to the paths that the targets below set.
+unexport LUA_PATH_5_4 LUA_CPATH_5_4
+
 release:
 	./scripts/package/release
 
@@ -192,8 +223,9 @@ RUN_LUA = LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' LUA_CPATH='$(BUILD)/l
           MOONCLAVE_BUILD=$(BUILD) lua5.4
 bench: all natives
 	@[ -f scripts/bench/$(WHAT).lua ] || { echo "there is no benchmark $(WHAT): see scripts/bench/README.md"; exit 2; }
-	@./scripts/deps $(if $(filter targets overview live redis jobs,$(WHAT)),--bench)
-	@ulimit -n 4096; $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)
+	@./scripts/deps $(if $(filter targets overview live redis jobs tables migrate,$(WHAT)),--bench) \
+	    $(if $(filter workflows,$(WHAT)),--restate)
+	@ulimit -n $(if $(filter users,$(WHAT)),12000,4096); $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)
 
 # ARGS='REQUESTS FIRST_SEED' (scripts/verify/redis-diff/README.md)
 compare-redis: all
@@ -273,4 +305,4 @@ help:
 	@echo '  make compare-redis  send the same requests to examples/redis and to a real Redis'
 	@echo '  make compare-lua    run random scripts in the sandbox on two releases of Lua'
 	@echo '  make bench          measure the speed against its targets; WHAT= chooses another benchmark'
-	@echo 'Variables: BUILD=dir CC=clang OPTIMIZE=-O3 SANITIZE=1 MUTANTS=1 ARGS="arguments for the script"'
+	@echo 'Variables: BUILD=dir CC=clang OPTIMIZE=-O3 SANITIZE=1 MUTANTS=1 HTTP_PARSER=llhttp ARGS="arguments for the script"'

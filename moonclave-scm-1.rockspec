@@ -18,11 +18,11 @@ supported_platforms = { "linux" }
 dependencies = {
   "lua >= 5.4, < 5.5",
 }
+-- The program also needs llhttp or http-parser. A rockspec cannot say "one of two", so make asks for that.
 external_dependencies = {
   UV = { header = "uv.h", library = "uv" },
   SQLITE = { header = "sqlite3.h", library = "sqlite3" },
   MSGPACK = { header = "msgpack.h" },
-  HTTP_PARSER = { header = "http_parser.h", library = "http_parser" },
   JANSSON = { header = "jansson.h", library = "jansson" },
   OPENSSL = { header = "openssl/ssl.h", library = "ssl" },
   CRYPTO = { header = "openssl/crypto.h", library = "crypto" },
@@ -36,10 +36,10 @@ build = {
   build_target = "program",
   build_variables = {
     CFLAGS = "$(CFLAGS)",
-    INCLUDE_DIRS = "$(LUA_INCDIR) $(UV_INCDIR) $(SQLITE_INCDIR) $(MSGPACK_INCDIR) $(HTTP_PARSER_INCDIR) "
+    INCLUDE_DIRS = "$(LUA_INCDIR) $(UV_INCDIR) $(SQLITE_INCDIR) $(MSGPACK_INCDIR) "
       .. "$(JANSSON_INCDIR) $(OPENSSL_INCDIR) $(CRYPTO_INCDIR) $(ZLIB_INCDIR) $(XXHASH_INCDIR) "
       .. "$(MPFR_INCDIR)",
-    LIBRARY_DIRS = "$(UV_LIBDIR) $(SQLITE_LIBDIR) $(HTTP_PARSER_LIBDIR) $(JANSSON_LIBDIR) $(OPENSSL_LIBDIR) "
+    LIBRARY_DIRS = "$(UV_LIBDIR) $(SQLITE_LIBDIR) $(JANSSON_LIBDIR) $(OPENSSL_LIBDIR) "
       .. "$(CRYPTO_LIBDIR) $(ZLIB_LIBDIR) $(MPFR_LIBDIR) $(CURL_LIBDIR)",
   },
   -- Manual pages, completion and the unit are for systems: `moonclave help --man` and `--completion` print them.

@@ -11,9 +11,10 @@ end
 -- The arguments of queries and commands. In a URL everything is text: these types turn `?limit=10` into a number.
 -- Mistyped names are refused.
 fsm.arguments = {
-  get = { key = "string" },
-  list = { prefix = "string", after = "string", limit = "integer" },
-  delete = { key = "string" },
+  get = { key = { type = "string", required = true } },
+  list = { prefix = "string", after = "string", limit = { type = "integer", default = 100, min = 0 } },
+  append = { key = { type = "string", required = true }, value = { type = "string", required = true } },
+  delete = { key = { type = "string", required = true } },
 }
 
 local function refuse(code, message) return nil, { code = code, message = message } end
@@ -61,7 +62,7 @@ function fsm.queries.get(state, query) return state.items[query.key] end
 -- Up to `limit` items in the order of their keys, with keys that begin with `prefix` and follow `after`.
 function fsm.queries.list(state, query)
   local list, bytes = {}, 0
-  local page = { prefix = query.prefix, after = query.after, limit = query.limit or 100 }
+  local page = { prefix = query.prefix, after = query.after, limit = query.limit }
   for key, item in range(state.items, page) do
     bytes = bytes + #item.value
     if bytes > PAGE_BYTES and #list > 0 then break end

@@ -25,6 +25,18 @@ function print(...)
   write "\n"
 end
 
+-- Reading a global that was never assigned is an error.
+local assigned, rawset = {}, rawset
+setmetatable(_G, {
+  __index = function(_, name)
+    if type_plain(name) == "string" and not assigned[name] then error("there is no name " .. name, 2) end
+  end,
+  __newindex = function(globals, name, value)
+    assigned[name] = true
+    rawset(globals, name, value)
+  end,
+})
+
 -- ---- handles to the tables of the state: this is their metatable ----
 
 handle.__metatable = "state"

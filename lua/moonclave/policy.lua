@@ -133,6 +133,9 @@ end
 
 function policy.demote(server, view) return once(view, "to_demote", to_demote) == server end
 
+-- An operator decides about a server that has lost its data.
+function policy.replace() return false end
+
 -- Returns the stable voter with the highest priority, if that is higher than the leader's.
 function policy.prefer_leader(view)
   local best

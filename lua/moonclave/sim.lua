@@ -35,6 +35,7 @@ local M = {}
 ---@field copies? boolean    * the data folders of a majority are replaced by older copies, which ends the run
 ---@field divergence? boolean  * nodes compare their states, and some diverge; default: in a fifth of the seeds
 ---@field late? boolean      * half of the messages between nodes are late
+---@field frequent? string   * kinds of faults that strike more often than all others, as in "transfer,crash"
 ---@field slow_links? boolean  * some links have little bandwidth; default: in one of eight seeds
 ---@field long_calls? boolean  * some commands and queries take many election timeouts; default: random
 ---@field small_disks? boolean  * the disks are hardly larger than the nodes need
@@ -69,7 +70,8 @@ M.null = core.null
 
 local known = {}
 for name in ("seed nodes duration steps machine app deploy replay disk policy outcome_only poison " ..
-  "restores copies late small_disks slow_links long_calls divergence deploys trace record record_rows"):gmatch "%S+" do
+  "restores copies late frequent small_disks slow_links long_calls divergence deploys trace record " ..
+  "record_rows"):gmatch "%S+" do
   known[name] = true
 end
 
@@ -81,6 +83,14 @@ end
 local function bundle_of(path)
   local bundle, _, problem = require "moonclave.fsm".bundle(path)
   return bundle or error(problem, 0)
+end
+
+-- Returns the faults that a list names, as the simulator's set of bits.
+local function faults_mask(list)
+  local bits, mask = {}, 0
+  for i, name in ipairs(core.faults()) do bits[name] = 1 << i - 1 end
+  for name in list:gmatch "[^,]+" do mask = mask | (bits[name] or error("there is no fault " .. name, 3)) end
+  return mask
 end
 
 local function run_app(options)
@@ -137,6 +147,7 @@ function M.run(options)
     restores = options.restores,
     copies = options.copies,
     late = options.late,
+    frequent = options.frequent and faults_mask(options.frequent),
     slow_links = options.slow_links,
     long_calls = options.long_calls,
     small_disks = options.small_disks,
@@ -158,13 +169,14 @@ function M.states() return core.states() end
 function M.replay_command(options)
   local fields = {}
   local names = "seed nodes duration steps machine app outcome_only poison " ..
-    "restores copies late small_disks slow_links long_calls divergence deploys disk policy"
+    "restores copies late frequent small_disks slow_links long_calls divergence deploys disk policy"
   for name in names:gmatch "%S+" do
     if options[name] ~= nil then fields[#fields + 1] = ("%s = %q"):format(name, options[name]) end
   end
   fields[#fields + 1] = 'trace = "trace.txt"'
-  return ([[LUA_PATH=%q LUA_CPATH=%q lua5.4 -e 'require("moonclave.sim").main { %s }']]):format(
-    os.getenv "LUA_PATH" or package.path, os.getenv "LUA_CPATH" or package.cpath, table.concat(fields, ", "))
+  return ([[LUA_PATH_5_4=%q LUA_CPATH_5_4=%q lua5.4 -e 'require("moonclave.sim").main { %s }']]):format(
+    os.getenv "LUA_PATH_5_4" or os.getenv "LUA_PATH" or package.path,
+    os.getenv "LUA_CPATH_5_4" or os.getenv "LUA_CPATH" or package.cpath, table.concat(fields, ", "))
 end
 
 -- Describes a result in one or two lines.

@@ -4,7 +4,6 @@
  */
 #include "script/api/api.h"
 
-#include "protocol/http/json.h"
 #include "bindings/common/fields.h"
 
 #define FIXTURE "native.apivm"
@@ -133,7 +132,6 @@ static int new_fixture(lua_State *L)
                                     .submit = submit,
                                     .respond = respond,
                                     .get_report = get_report,
-                                    .json_decode = json_to_data,
                                     .log = write_log,
                                     .budget_ms = 50,
                                     .memory_max = (size_t)1 << 30};

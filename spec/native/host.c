@@ -105,6 +105,9 @@ static int new (lua_State *L)
         .seed = field_u64(L, 1, "seed"),
         .memory_bytes = field_u64(L, 1, "memory_bytes"),
         .apply_slice_us = (size_t)field_u64(L, 1, "apply_slice_us"),
+        .auto_join = field_boolean(L, 1, "auto_join"),
+        .was_removed = field_boolean(L, 1, "was_removed"),
+        .has_upload = has_function(L, "ports", "tables"),
         .redact_state = field_boolean(L, 1, "redact_state"),
         .crash_marker = {field_u64(L, 1, "crash_index"), (unsigned)field_u64(L, 1, "crashes")},
         .identity.incarnation = field_u64(L, 1, "incarnation"),
@@ -120,6 +123,7 @@ static int new (lua_State *L)
     if (!has_function(L, "ports", "policy")) ports.policy = NULL;
     if (!has_function(L, "ports", "store_consistency")) ports.store_consistency = NULL;
     if (!has_function(L, "ports", "evidence")) ports.dump_divergence = NULL;
+    if (!options.has_upload) ports.tables = NULL;
     if (!has_function(L, "ports", "measure_disk")) ports.measure_disk = NULL;
     struct machine machine = world_machine;
     if (!has_function(L, "machine", "configure")) machine.configure = NULL;
@@ -327,6 +331,16 @@ static int disk_measured(lua_State *L)
                                    field_u64(L, 2, "overhead")};
     host_disk_measured(world->host, &disk);
     return finish(world, 0);
+}
+
+/* host:disk_limit() -> the bytes that the node needs, and those that it has */
+static int disk_limit(lua_State *L)
+{
+    struct limits limits = {0};
+    host_limits(check_world(L)->host, &limits);
+    push_u64(L, limits.of[LIMIT_DISK].used);
+    push_u64(L, limits.of[LIMIT_DISK].max);
+    return 2;
 }
 
 /* host:log_read(token, entries[, code, text]) */
@@ -597,6 +611,19 @@ static int timings(lua_State *L)
     return push_timings(L, check_world(L)->host);
 }
 
+static int leave(lua_State *L)
+{
+    struct world *world = check_world(L);
+    host_leave(world->host);
+    return finish(world, 0);
+}
+
+static int may_stop(lua_State *L)
+{
+    lua_pushboolean(L, host_may_stop(check_world(L)->host));
+    return 1;
+}
+
 static int ready(lua_State *L)
 {
     lua_pushboolean(L, host_ready(check_world(L)->host));
@@ -708,9 +735,12 @@ int luaopen_native_host(lua_State *L)
         {"background_done", end_background},
         {"interrupted", interrupted},
         {"stop", stop},
+        {"leave", leave},
+        {"may_stop", may_stop},
         {"persisted", persisted},
         {"bootstrapped", bootstrapped},
         {"snapshot_done", snapshot_done},
+        {"disk_limit", disk_limit},
         {"disk_measured", disk_measured},
         {"log_read", log_read},
         {"hello", hello},

@@ -213,6 +213,12 @@ static inline void port_measure_disk(void *context, const struct host_release *r
     call(context, 1, 0);
 }
 
+static inline void port_tables(void *context, const struct tables_job *job)
+{
+    lua_pushboolean(begin(context, PORTS, "tables"), job->kind == TABLES_DELETE && job->file == TABLES_OF_BACKUP);
+    call(context, 1, 0);
+}
+
 static inline void port_send_state_note(void *context, const struct raft_id *to, struct slice note)
 {
     lua_State *L = begin(context, PORTS, "send_state_note");
@@ -597,6 +603,7 @@ static const struct host_ports world_ports = {
     .bootstrap = port_bootstrap,
     .log_read = port_log_read,
     .snapshot = port_snapshot,
+    .tables = port_tables,
     .measure_disk = port_measure_disk,
     .send = port_send,
     .forward = port_forward,

@@ -126,7 +126,8 @@ static int write_error(lua_State *L)
     enum error_code code;
     luaL_argcheck(L, error_from_name((const char *)name.data, name.size, &code), 1, "no such code");
     struct buffer out = {0};
-    http_write_error(&out, code, (int)luaL_checkinteger(L, 2), luaL_optstring(L, 3, NULL), !lua_toboolean(L, 4), false);
+    http_write_error(&out, code, (int)luaL_checkinteger(L, 2), luaL_optstring(L, 3, NULL), NULL, !lua_toboolean(L, 4),
+                     false);
     return push_buffer(L, &out);
 }
 

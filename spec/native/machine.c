@@ -36,7 +36,6 @@ static int machine_apply_bytes(lua_State *L)
 
 static int body_of(lua_State *L)
 {
-    lua_settop(L, 2);
     check_body(L, 1);
     return 1;
 }

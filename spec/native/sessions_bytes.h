@@ -17,6 +17,8 @@ static inline void sessions_encode(const struct sessions *sessions, struct buffe
     mp_write_string(mp_put(&map, "key_head"), buffer_slice(&head));
     state_encode(sessions->keys.blocks, mp_put(&map, "keys"));
     state_encode(sessions->open, mp_put(&map, "open"));
+    const struct state_table *shares = state_get_table(state_root(sessions->tree), KEYS_SHARES);
+    if (shares != NULL) state_encode(shares, mp_put(&map, "shares"));
     mp_write_integer(mp_put(&map, "version"), FORMAT_LEVEL);
     buffer_deinit(&head);
 }

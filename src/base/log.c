@@ -1,6 +1,7 @@
 /* Log lines: formats and cleans them, and writes them. Nothing is allocated, so it works when memory is out. */
 #include "base/log.h"
 
+#include "base/hash.h"
 #include "base/types/access.h"
 #include "base/msgpack/mp.h"
 
@@ -138,6 +139,13 @@ bool log_level_from_name(const char *name, enum log_level *level)
         }
     }
     return false;
+}
+
+void log_new_id(char id[LOG_ID_SIZE])
+{
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    snprintf(id, LOG_ID_SIZE, "%016" PRIx64, hash_seeded(&now, sizeof now, (uint64_t)getpid()));
 }
 
 void log_write(enum log_level level, const char *component, const char *format, ...)

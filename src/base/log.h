@@ -37,6 +37,9 @@ void log_set_role(const char *role, uint64_t term);
 /* If log_as_json is set, logs an event. `data` is a JSON value, which is omitted if it is too long. */
 void log_write_event(const char *type, const char *data, size_t size);
 
+#define LOG_ID_SIZE 17
+void log_new_id(char id[LOG_ID_SIZE]); /* Writes an id by which a client's error can be found in the log. */
+
 /* Logs one line. `component` names its source, such as "raft" or "net". Preserves errno. */
 void log_write(enum log_level level, const char *component, const char *format, ...)
     __attribute__((format(printf, 3, 4)));

@@ -8,6 +8,7 @@
  *                                      system's resolver may take long. With `numeric` it is not asked, and a name
  *                                      returns nil, nil, host, port.
  *   pack(value) -> bytes               Raises an error if the value is not plain data. Nil becomes an empty array.
+ *   unpack(bytes) -> list, count       Reads msgpack values that follow each other. Raises an error for other bytes.
  *   set() -> set                       Makes a set of channels that are waited for together.
  *   clock() -> seconds                 Reads the monotonic clock.
  *   random() -> number                 Returns a number from 0 up to, but not including, 1.
@@ -419,6 +420,19 @@ static int pack(lua_State *L)
     return 1;
 }
 
+static int unpack(lua_State *L)
+{
+    struct mp_reader reader = mp_reader_of(check_slice(L, 1));
+    lua_Integer count = 0;
+    lua_newtable(L);
+    while (!mp_at_end(&reader)) {
+        luaL_argcheck(L, value_push_data(L, &reader), 1, "not msgpack");
+        lua_rawseti(L, -2, ++count);
+    }
+    lua_pushinteger(L, count);
+    return 2;
+}
+
 static int send_request(lua_State *L)
 {
     struct channel *channel = to_channel(L, 1);
@@ -513,8 +527,8 @@ int luaopen_moonclave_channel(lua_State *L)
         {"close", set_close}, {"__gc", set_close}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"open", open_channel}, {"resolve", resolve},    {"set", new_set},
-        {"clock", monotonic},   {"random", random_unit}, {NULL, NULL},
+        {"open", open_channel},  {"resolve", resolve}, {"set", new_set}, {"clock", monotonic},
+        {"random", random_unit}, {"unpack", unpack},   {NULL, NULL},
     };
     define_type(L, CHANNEL, methods);
     define_type(L, CHANNEL_SET, set_methods);

@@ -11,12 +11,15 @@
  *                             servers, outgoing and servers_index, from the newest configuration; exposed, which
  *                             is true if other users can read the data; volatile, as from store_why_volatile; and
  *                             disk = { free, total, needed }: the bytes that the node has or can get, and needs.
+ *   folder:tables() -> table  Checks the file of the SQL tables. Returns { needed, index, rows, hash }, or { needed,
+ *                             damage }, or nil if the node has no tables. `needed` is the index that the file must
+ *                             have.
  *   folder:entries(first, last, take, backwards, with_bytes)
  *                             Calls take(entry) for each entry of the log, until it returns true. An entry has index,
  *                             term, type, time_ms, chain; session and sequence, or key; payload, of a command
- *                             { command, arguments }; a configuration also has servers and outgoing. If the payload is
- *                             not a value, it is a string, and raw is true. A damaged entry is { index, damaged }.
- *                             If with_bytes is true, an entry also has its encoding, as `bytes`.
+ *                             { command, arguments, user }; a configuration also has servers and outgoing. If the
+ *                             payload is not a value, it is a string, and raw is true. A damaged entry is { index,
+ *                             damaged }. If with_bytes is true, an entry also has its encoding, as `bytes`.
  *   folder:snapshot(oldest) -> index, meta, pieces
  *                             Returns the newest or the oldest snapshot: its encoded meta, and a list of its bytes.
  *   folder:check(progress) -> findings
@@ -40,6 +43,7 @@
 #include "script/values.h"
 #include "store/inspect/inspect.h"
 #include "store/store.h"
+#include "store/tables/tables.h"
 
 #include <signal.h>
 #include <string.h>
@@ -173,6 +177,27 @@ static int about(lua_State *L)
     return 1;
 }
 
+static int check_tables(lua_State *L)
+{
+    const struct store_overview *overview = check_folder(L)->overview;
+    const struct raft_snapshot_meta *snapshot = &overview->meta.snapshot;
+    bool needs = overview->has[STORE_META_SNAPSHOT] && snapshot->has_tables,
+         exists = store_tables_exist(overview->folder, TABLES_OWN);
+    struct tables_digest digest;
+    struct error error = {.text = TABLES_FILE ": it is missing"};
+    if (!needs && !exists) return 0;
+    lua_createtable(L, 0, 4);
+    set_u64(L, "needed", needs ? snapshot->index : 0);
+    if (!exists || store_tables_inspect(overview->folder, &digest, &error) != ERROR_OK) {
+        set_text(L, "damage", error.text);
+        return 1;
+    }
+    set_u64(L, "index", digest.position.index);
+    set_u64(L, "rows", digest.rows);
+    set_hex(L, "hash", digest.hash);
+    return 1;
+}
+
 /* ---- the log ---- */
 
 /* Sets the field to the value in these bytes. Returns false if they are not exactly one value. */
@@ -189,18 +214,19 @@ static bool set_value(lua_State *L, const char *name, struct slice bytes)
     return true;
 }
 
-/* A command is a pair. It is not read as one value, which could then be nested too deeply. */
+/* A command is [name, arguments] or [name, arguments, user]. It is not read as one value, which could then be nested
+ * too deeply. */
 static bool set_command(lua_State *L, struct slice payload)
 {
     struct mp_reader reader = mp_reader_of(payload);
-    struct slice name, arguments;
+    struct slice name, arguments, user = {0};
     uint32_t count;
-    if (!mp_read_array(&reader, &count) || count != 2 || !mp_read_string(&reader, &name) || !utf8_valid(name) ||
-        !mp_skip(&reader, &arguments) || !mp_at_end(&reader))
+    if (!mp_read_array(&reader, &count) || count < 2 || !mp_read_string(&reader, &name) || !utf8_valid(name) ||
+        !mp_skip(&reader, &arguments) || (count == 3 && !mp_skip(&reader, &user)) || !mp_at_end(&reader))
         return false;
     lua_createtable(L, 0, 2);
     set_slice(L, "command", name);
-    if (set_value(L, "arguments", arguments)) {
+    if (set_value(L, "arguments", arguments) && (user.size == 0 || set_value(L, "user", user))) {
         lua_setfield(L, -2, "payload");
         return true;
     }
@@ -527,9 +553,9 @@ int luaopen_moonclave_folders(lua_State *L)
 {
     static const luaL_Reg functions[] = {{"open", open_folder}, {"entry", decode_entry}, {NULL, NULL}};
     static const luaL_Reg methods[] = {
-        {"about", about},       {"entries", entries},      {"snapshot", read_snapshot},
-        {"check", check},       {"recover", recover},      {"close", close_folder},
-        {"__gc", close_folder}, {"__close", close_folder}, {NULL, NULL},
+        {"about", about},          {"entries", entries}, {"snapshot", read_snapshot}, {"tables", check_tables},
+        {"check", check},          {"recover", recover}, {"close", close_folder},     {"__gc", close_folder},
+        {"__close", close_folder}, {NULL, NULL},
     };
     define_type(L, FOLDER, methods);
     luaL_newlib(L, functions);

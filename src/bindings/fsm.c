@@ -1,14 +1,17 @@
 /*
  * moonclave.fsm: state machines and bundles, for `moonclave check`, `sim` and specs. What a state machine logs is kept
- * until `logged` is called. `ranges` has the functions of script/ranges.h, for plain tables.
+ * until `logged` is called. `ranges` has the functions of script/ranges.h, for plain tables, and `pure` the modules of
+ * script/pure.h. `watch`, `inside` and `lines` are described in lua/moonclave/watch/README.md.
  */
 #include "base/types/batch.h"
 #include "bindings/common/machine.h"
 #include "bindings/modules.h"
 #include "script/bundle.h"
+#include "script/pure.h"
 #include "script/ranges.h"
 #include "script/tree.h"
 #include "script/values.h"
+#include "store/tables/reader.h"
 
 static void keep_line(void *context, const char *text)
 {
@@ -18,20 +21,22 @@ static void keep_line(void *context, const char *text)
 
 /* ---- bundles ---- */
 
-/* bundle(path) or bundle({path = contents}): bytes, or nil, code, text. */
+/* bundle(path) or bundle({path = contents}): bytes, or nil, code, text. After the bytes, bundle(path, true) also
+ * returns the files that it leaves out, one on each line. */
 static int make_bundle(lua_State *L)
 {
-    struct buffer out = {0};
+    struct buffer out = {0}, left_out = {0};
+    bool lists = lua_toboolean(L, 2);
     struct error error;
     enum error_code code = ERROR_OK;
     if (lua_isstring(L, 1)) {
-        code = bundle_read(lua_tostring(L, 1), &out, &error);
+        code = bundle_read(lua_tostring(L, 1), &out, lists ? &left_out : NULL, &error);
     } else {
-        struct bundle_source files[64];
         size_t count = 0;
         luaL_checktype(L, 1, LUA_TTABLE);
-        for (lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1)) {
-            luaL_argcheck(L, count < 64, 1, "at most 64 files");
+        for (lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1)) count++;
+        struct bundle_source *files = lua_newuserdatauv(L, count * sizeof *files, 0);
+        for (count = 0, lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1)) {
             luaL_argcheck(L, lua_type(L, -2) == LUA_TSTRING && lua_type(L, -1) == LUA_TSTRING, 1,
                           "files are texts by their paths");
             files[count].path = lua_tostring(L, -2);
@@ -39,7 +44,8 @@ static int make_bundle(lua_State *L)
         }
         bundle_make(files, count, &out);
     }
-    return code == ERROR_OK ? push_buffer(L, &out) : push_failure(L, &error);
+    int results = code == ERROR_OK ? push_buffer(L, &out) : push_failure(L, &error);
+    return lists ? results + push_buffer(L, &left_out) : results;
 }
 
 /* verify(bundle): code, text */
@@ -95,12 +101,11 @@ static int machine_load(lua_State *L)
     return push_error(L, self->machine.load(self->fsm, &entry, check_slice(L, 2), config, &error), &error);
 }
 
-/* machine:apply(entry, name, arguments): code, reply, the reply's bytes */
+/* machine:apply(entry, name, arguments, user): code, reply, the reply's bytes */
 static int machine_apply(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 2);
-    lua_settop(L, 4);
     struct slice body = check_body(L, 3);
     struct buffer reply = {0};
     return push_reply(L, self->machine.apply(self->fsm, &entry, body, &reply), &reply);
@@ -128,11 +133,10 @@ static int machine_advance(lua_State *L)
     return 1;
 }
 
-/* machine:query(name, arguments): code, reply, the reply's bytes */
+/* machine:query(name, arguments, user): code, reply, the reply's bytes */
 static int machine_query(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
-    lua_settop(L, 3);
     struct slice body = check_body(L, 2);
     struct buffer reply = {0};
     return push_reply(L, self->machine.query(self->fsm, body, &reply), &reply);
@@ -202,6 +206,35 @@ static int machine_names(lua_State *L)
 static int machine_types(lua_State *L)
 {
     return push_data(L, fsm_types(check_machine(L, 1)->fsm));
+}
+
+/* machine:sql(): { tables, queries } as fsm_sql describes them, or nothing */
+static int machine_sql(lua_State *L)
+{
+    struct slice sql = fsm_sql(check_machine(L, 1)->fsm);
+    return sql.size > 0 ? push_data(L, sql) : 0;
+}
+
+/* machine:changes(index): the list of the changes of SQL tables (base/types/rows.h) by that entry, and their bytes */
+static int machine_changes(lua_State *L)
+{
+    struct machine_object *self = check_machine(L, 1);
+    struct slice bytes = self->machine.changes(self->fsm, (uint64_t)luaL_checkinteger(L, 2));
+    lua_newtable(L);
+    for (struct mp_reader reader = mp_reader_of(bytes); value_push_data(L, &reader);) append_item(L);
+    return 1 + push_slice(L, bytes);
+}
+
+/* machine:check_select(statement): what tables_check_select says about it on the app's tables; or nil, code, text */
+static int machine_check_select(lua_State *L)
+{
+    struct slice schema = {0}, sql = check_slice(L, 2);
+    struct buffer out = {0};
+    struct error error;
+    (void)mp_map_get(fsm_sql(check_machine(L, 1)->fsm), "tables", &schema);
+    enum error_code code = tables_check_select(schema, sql, &out, &error);
+    push_buffer(L, &out);
+    return code == ERROR_OK ? push_data(L, check_slice(L, -1)) : push_failure(L, &error);
 }
 
 /* machine:logged(): the lines that the app has logged since the last call */
@@ -299,6 +332,20 @@ static int machine_gc(lua_State *L)
     return 0;
 }
 
+static struct buffer *scratch_of(lua_State *L)
+{
+    lua_getfield(L, LUA_REGISTRYINDEX, "moonclave.fsm.scratch");
+    struct buffer *scratch = lua_touserdata(L, -1);
+    lua_pop(L, 1);
+    return scratch;
+}
+
+static int free_buffer(lua_State *L)
+{
+    buffer_deinit(lua_touserdata(L, 1));
+    return 0;
+}
+
 int luaopen_moonclave_fsm(lua_State *L)
 {
     static const luaL_Reg methods[] = {
@@ -310,6 +357,9 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"state", machine_state},
         {"names", machine_names},
         {"types", machine_types},
+        {"sql", machine_sql},
+        {"changes", machine_changes},
+        {"check_select", machine_check_select},
         {"logged", machine_logged},
         {"traceback", machine_traceback},
         {"scan", machine_scan},
@@ -325,21 +375,27 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"__gc", machine_gc},
         {NULL, NULL},
     };
-    static const luaL_Reg functions[] = {
-        {"new", new_machine},
-        {"bundle", make_bundle},
-        {"verify", verify},
-        {"files", files},
-        {"batch_replies", replies_of_batch},
-        {NULL, NULL},
-    };
+    static const luaL_Reg functions[] = {{"new", new_machine},
+                                         {"bundle", make_bundle},
+                                         {"verify", verify},
+                                         {"files", files},
+                                         {"batch_replies", replies_of_batch},
+                                         {NULL, NULL}};
     define_type(L, MACHINE, methods);
+    define_type(L, "moonclave.fsm.buffer", (const luaL_Reg[]){{"__gc", free_buffer}, {NULL, NULL}});
+    new_object(L, "moonclave.fsm.buffer", sizeof(struct buffer), 0);
+    lua_setfield(L, LUA_REGISTRYINDEX, "moonclave.fsm.scratch");
     luaL_newlib(L, functions);
+    static const struct pure_host host = {.scratch = scratch_of, .encode = value_encode};
+    lua_newtable(L);
+    pure_modules(L, &host);
+    lua_setfield(L, -2, "pure");
     static const struct ranges_host plain = {0};
     lua_newtable(L);
     ranges_functions(L, &plain);
     lua_setfield(L, -2, "ranges");
     value_add_constructors(L);
+    fsm_watch_functions(L);
     set_text(L, "BATCH", BATCH_NAME);
     return 1;
 }

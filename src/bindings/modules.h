@@ -7,7 +7,7 @@ struct lua_State;
 /* clang-format off */
 #define MODULE_TABLE(X) \
     X(archive) X(channel) X(folders) X(fsm) X(load) X(program) X(replica) X(scripts) X(secret) X(simcore) \
-    X(tty) X(workers)
+    X(sockets) X(tty) X(workers)
 /* clang-format on */
 
 #define X(name) __attribute__((visibility("default"))) int luaopen_moonclave_##name(struct lua_State *L);

@@ -12,8 +12,9 @@
  *   nearest(wrong, names) -> name    Returns the name that is closest to a mistyped one, or nil if none is close.
  *   path(file) -> text               Returns the absolute path of a file without links, or nil. The default file is
  *                                    the running program.
- *   protect_output(path)             Turns SIGPIPE and SIGXFSZ into errors of `write`. Until the next call, SIGINT and
- *                                    SIGTERM remove the file at `path`, if one is given, and then end the program.
+ *   is_special(path) -> boolean      Returns whether the path exists and is not a regular file.
+ *   protect_output(path...)          Turns SIGPIPE and SIGXFSZ into errors of `write`. Until the next call, SIGINT and
+ *                                    SIGTERM remove these files and empty folders, and then end the program.
  *
  * These functions fail as those of `io` do, with nil, a message and errno:
  *
@@ -22,8 +23,8 @@
  *   temporary_folder(path) -> path   Creates a folder, and replaces the XXXXXX at the end of its path.
  *   open_private(path, mode) -> file    Opens a file with the mode "w" or "a". Only its owner may read a new file.
  *   sync(file) -> true               Makes the bytes of a file durable.
+ *   lock(file) -> true               Locks a file until it is closed. Fails if another process has the lock.
  *   sync_parent(path) -> true        Makes the name of a file durable.
- *   listen(port) -> file, port       Occupies a port of 127.0.0.1 until the file is closed. 0 takes any free port.
  */
 #include "base/types/event.h"
 #include "base/suggest.h"
@@ -34,15 +35,13 @@
 #include "raft/configuration.h"
 #include "store/store.h"
 
-#include <arpa/inet.h>
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
-#include <netinet/in.h>
 #include <signal.h>
 #include <stdlib.h>
-#include <sys/socket.h>
+#include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -194,9 +193,13 @@ static int open_private(lua_State *L)
 
 static int sync_file(lua_State *L)
 {
-    const luaL_Stream *stream = luaL_checkudata(L, 1, LUA_FILEHANDLE);
-    luaL_argcheck(L, stream->closef != NULL, 1, "the file is closed");
-    return luaL_fileresult(L, fflush(stream->f) == 0 && fsync(fileno(stream->f)) == 0, NULL);
+    FILE *file = check_file(L, 1);
+    return luaL_fileresult(L, fflush(file) == 0 && fsync(fileno(file)) == 0, NULL);
+}
+
+static int lock_file(lua_State *L)
+{
+    return luaL_fileresult(L, flock(fileno(check_file(L, 1)), LOCK_EX | LOCK_NB) == 0, NULL);
 }
 
 static int sync_parent(lua_State *L)
@@ -204,27 +207,15 @@ static int sync_parent(lua_State *L)
     return luaL_fileresult(L, store_sync_parent(luaL_checkstring(L, 1)), NULL);
 }
 
-static int listen_on(lua_State *L)
-{
-    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons((uint16_t)luaL_checkinteger(L, 1))};
-    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    socklen_t size = sizeof address;
-    int descriptor = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0), results = push_file(L, descriptor);
-    if (results > 1) return results;
-    (void)setsockopt(descriptor, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int));
-    if (bind(descriptor, (struct sockaddr *)&address, size) != 0 || listen(descriptor, 1) != 0 ||
-        getsockname(descriptor, (struct sockaddr *)&address, &size) != 0)
-        return luaL_fileresult(L, false, NULL); /* The collector closes the socket. */
-    return 1 + push_u64(L, ntohs(address.sin_port));
-}
+#define PARTIALS_MAX 8
+static const char *volatile partials[PARTIALS_MAX]; /* The registry keeps these strings for the signal handler. */
 
-static const char *volatile partial; /* The registry keeps this string for the signal handler. */
-
-/* After the file is removed, the program ends as it would have without this handler. */
+/* After the files are removed, the program ends as it would have without this handler. */
 static void remove_partial(int number)
 {
-    const char *path = partial;
-    if (path != NULL) unlink(path);
+    for (size_t i = 0; i < PARTIALS_MAX; i++) {
+        if (partials[i] != NULL && unlink(partials[i]) != 0) rmdir(partials[i]);
+    }
     signal(number, SIG_DFL);
     raise(number);
 }
@@ -233,8 +224,13 @@ static void remove_partial(int number)
 static int protect_output(lua_State *L)
 {
     static const int numbers[] = {SIGINT, SIGTERM};
-    lua_settop(L, 1);
-    partial = lua_tostring(L, 1);
+    lua_settop(L, PARTIALS_MAX);
+    lua_createtable(L, PARTIALS_MAX, 0);
+    for (int i = 0; i < PARTIALS_MAX; i++) {
+        partials[i] = lua_tostring(L, i + 1);
+        lua_pushvalue(L, i + 1);
+        lua_rawseti(L, -2, i + 1);
+    }
     lua_setfield(L, LUA_REGISTRYINDEX, "moonclave.program.partial");
     signal(SIGPIPE, SIG_IGN);
     signal(SIGXFSZ, SIG_IGN);
@@ -251,6 +247,13 @@ static int real_path(lua_State *L)
     return push_text(L, realpath(luaL_optstring(L, 1, "/proc/self/exe"), path));
 }
 
+static int is_special(lua_State *L)
+{
+    struct stat file;
+    lua_pushboolean(L, stat(luaL_checkstring(L, 1), &file) == 0 && !S_ISREG(file.st_mode));
+    return 1;
+}
+
 int luaopen_moonclave_program(lua_State *L)
 {
     static const luaL_Reg functions[] = {
@@ -262,13 +265,14 @@ int luaopen_moonclave_program(lua_State *L)
         {"event_types", event_types},
         {"judge", judge},
         {"nearest", nearest},
+        {"is_special", is_special},
         {"folder", folder},
         {"make_folder", make_folder},
         {"temporary_folder", temporary_folder},
         {"open_private", open_private},
         {"sync", sync_file},
+        {"lock", lock_file},
         {"sync_parent", sync_parent},
-        {"listen", listen_on},
         {"path", real_path},
         {"protect_output", protect_output},
         {NULL, NULL},

@@ -1,6 +1,7 @@
 /*
- * moonclave.replica: a host without Raft, disk or network, for `inspect replay`. It applies entries with the code of
- * a running node, so sessions, settings, deploys and restores have the same outcomes. Entries are bytes (raft/entry.h).
+ * moonclave.replica: a host without Raft, disk or network, for `inspect replay` and `restore --to`. It applies entries
+ * with the code of a running node, so sessions, settings, deploys and restores have the same outcomes. Entries are
+ * bytes (raft/entry.h).
  *
  *   new() -> replica
  *   path_hash(parent, key) -> hash    Calls state_path_hash (state/state.h). No arguments stand for the root.
@@ -9,9 +10,19 @@
  *   replica:apply(entry) -> outcome   Returns { code, answer, bytes (of the answer), ran (the app was called),
  *                                     took_us, loaded (it brought an app), written = list of { path_hash, key },
  *                                     timers = list of { answer, body = { name, argument }, code, due, late_ms,
- *                                     timer } }
+ *                                     timer }, logged = list of the lines of log(...), rows = list of the changes of
+ *                                     SQL tables (base/types/rows.h), schema = theirs before the entry, or nil }
+ *   replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code, answer, logged }.
  *   replica:upgrade(bundle) -> from, to    Switches to another app, and ignores later DEPLOYs. Needs an app.
  *   replica:get(keys) -> value;  replica:hash() -> 16 hexadecimal digits
+ *
+ *   replica:advance(entries, last, before_ms, timed_after, folder) -> { index, time_ms, stopped, restored }
+ *       Applies consecutive entries up to the index `last`. Those after the index `timed_after` must also be before
+ *       that replicated time. Writes their rows to the tables.db in the folder. `stopped`: an entry is beyond these
+ *       limits. `restored`: the entry at `index` has restored a backup with SQL tables, whose rows are not in the log.
+ *   replica:write_backup(file, cluster, tables) -> true
+ *       Writes the state as a backup of that cluster, an integer. `tables` is the path of the tables.db. Fails as the
+ *       functions of `io` do.
  *
  * Errors are raised as { code, message }.
  */
@@ -26,6 +37,10 @@
 #include "script/tree.h"
 #include "script/values.h"
 #include "state/state.h"
+#include "store/snapshot/backup.h"
+#include "store/tables/tables.h"
+
+#include <sys/stat.h>
 
 #define REPLICA "moonclave.replica"
 
@@ -33,7 +48,9 @@ struct replica {
     struct host *host;
     struct fsm *fsm;
     struct error error;
-    struct buffer fired;
+    struct buffer fired, logged;
+    struct buffer configuration; /* the newest; advance keeps it */
+    raft_index configuration_index;
     bool loaded, upgraded;
 };
 
@@ -42,7 +59,7 @@ struct replica {
 static uint64_t processor_us(void *context)
 {
     (void)context;
-    return budget_cpu_ns() / 1000;
+    return budget_clock_ns(CLOCK_THREAD_CPUTIME_ID) / 1000;
 }
 
 static void on_fatal(void *context, const struct error *error)
@@ -66,6 +83,11 @@ static void on_fired(void *context, const struct machine_timer *timer, const str
     mp_put_u64(&map, "due", timer->due_ms);
     mp_put_u64(&map, "late_ms", system_now_ms(replica->host->system) - timer->due_ms);
     mp_put_u64(&map, "timer", timer->id);
+}
+
+static void on_logged(void *context, const char *text)
+{
+    mp_write_string(context, slice_text(text));
 }
 
 static void ignore_log(void *context, enum log_level level, const char *text)
@@ -94,7 +116,7 @@ static int new_replica(lua_State *L)
     struct settings settings;
     struct machine machine;
     settings_init(&settings);
-    *replica = (struct replica){.fsm = fsm_new(&settings, NULL, NULL)};
+    *replica = (struct replica){.fsm = fsm_new(&settings, on_logged, &replica->logged)};
     fsm_machine(replica->fsm, &machine);
     replica->host = host_new(&options, &settings, &ports, &machine);
     luaL_setmetatable(L, REPLICA);
@@ -107,6 +129,8 @@ static int free_replica(lua_State *L)
     host_free(replica->host);
     fsm_free(replica->fsm);
     buffer_deinit(&replica->fired);
+    buffer_deinit(&replica->logged);
+    buffer_deinit(&replica->configuration);
     return 0;
 }
 
@@ -124,6 +148,8 @@ static int restore(lua_State *L)
     struct raft_snapshot_meta meta;
     raft_snapshot_meta_decode(check_slice(L, 2), &meta, &replica->error);
     raise_if_failed(L, &replica->error);
+    buffer_append_slice(&replica->configuration, meta.configuration);
+    replica->configuration_index = meta.configuration_index;
     restore_begin(host, &meta);
     for (lua_Integer i = 1; restoring(host); i++) {
         struct host_snapshot_report report = {.token = host->restore->token};
@@ -172,12 +198,22 @@ static void note_write(void *context, const struct state_table *table, const str
     if (key != NULL) tree_write_key(*key, context);
 }
 
-/* Sets a field to the list of the msgpack values that follow each other in `values`. */
-static void set_list(lua_State *L, const char *name, struct slice values)
+/* Sets a field to the list of the msgpack values that follow each other in `values`, and frees those. */
+static void set_list(lua_State *L, const char *name, struct buffer *values)
 {
     lua_newtable(L);
-    for (struct mp_reader reader = mp_reader_of(values); value_push_data(L, &reader);) append_item(L);
+    for (struct mp_reader reader = mp_reader_of(buffer_slice(values)); value_push_data(L, &reader);) append_item(L);
+    buffer_deinit(values);
     lua_setfield(L, -2, name);
+}
+
+static void check_follows(struct host *host, const struct raft_entry *entry)
+{
+    if (entry->index == host->apply->applied + 1 && raft_entry_follows(entry, host->apply->log_chain)) return;
+    host_fail(host, ERROR_CORRUPT,
+              "entry %" PRIu64 " does not continue the state at index %" PRIu64
+              ": the backup is of another history, or the log is damaged",
+              entry->index, host->apply->applied);
 }
 
 static int apply(lua_State *L)
@@ -185,26 +221,29 @@ static int apply(lua_State *L)
     struct replica *replica = check_replica(L);
     struct host *host = replica->host;
     struct raft_entry entry = check_entry(L);
-    struct buffer written = {0};
+    struct buffer written = {0}, rows = {0};
     const struct state_observer observer = {.wrote = note_write, .context = &written, .exact = true};
-    if (entry.index != host->apply->applied + 1 || raft_entry_chain(&entry, host->apply->log_chain) != entry.chain)
-        host_fail(host, ERROR_CORRUPT,
-                  "entry %" PRIu64 " does not continue the state at index %" PRIu64
-                  ": the backup is of another history, or the log is damaged",
-                  entry.index, host->apply->applied);
+    check_follows(host, &entry);
     raise_if_failed(L, &replica->error);
     if (replica->upgraded && entry.type == RAFT_DEPLOY) entry.type = RAFT_NOOP;
     state_observe(fsm_state(replica->fsm), &observer);
     replica->loaded = false;
+    buffer_clear(&replica->logged);
+    struct slice schema = {0};
+    (void)mp_map_get(fsm_sql(replica->fsm), "tables", &schema);
+    value_push_bytes(L, schema);
     uint64_t began_us = processor_us(NULL);
     enum error_code code = apply_whole(host, &entry);
     uint64_t took_us = processor_us(NULL) - began_us;
     state_observe(fsm_state(replica->fsm), NULL);
     lua_createtable(L, 0, 7);
-    set_list(L, "written", buffer_slice(&written));
-    set_list(L, "timers", buffer_slice(&replica->fired));
-    buffer_clear(&replica->fired);
-    buffer_deinit(&written);
+    lua_insert(L, -2);
+    lua_setfield(L, -2, "schema");
+    buffer_append_slice(&rows, host->machine.changes(replica->fsm, entry.index));
+    set_list(L, "rows", &rows);
+    set_list(L, "written", &written);
+    set_list(L, "timers", &replica->fired);
+    set_list(L, "logged", &replica->logged);
     raise_if_failed(L, &replica->error);
     while (host->apply->sweeps) restore_sweep(host);
     set_text(L, "code", error_name(code));
@@ -217,6 +256,19 @@ static int apply(lua_State *L)
     return 1;
 }
 
+static int query(lua_State *L)
+{
+    struct replica *replica = check_replica(L);
+    struct buffer reply = {0};
+    buffer_clear(&replica->logged);
+    lua_newtable(L);
+    set_text(L, "code", error_name(replica->host->machine.query(replica->fsm, check_slice(L, 2), &reply)));
+    set_data(L, "answer", buffer_slice(&reply));
+    set_list(L, "logged", &replica->logged);
+    buffer_deinit(&reply);
+    return 1;
+}
+
 static int upgrade(lua_State *L)
 {
     struct replica *replica = check_replica(L);
@@ -224,13 +276,119 @@ static int upgrade(lua_State *L)
     struct machine_versions versions;
     struct error error = {0};
     if (!host->apply->app_loaded) return 0;
-    error.code =
-        host->machine.upgrade(host->machine.context, &host->system->entry, check_slice(L, 2), &versions, &error);
+    struct machine_entry entry = host->system->entry;
+    entry.may_drop = true; /* A replica has no rows to lose. */
+    error.code = host->machine.upgrade(host->machine.context, &entry, check_slice(L, 2), &versions, &error);
     raise_if_failed(L, &error);
     replica->upgraded = true;
     lua_pushinteger(L, versions.from);
     lua_pushinteger(L, versions.to);
     return 2;
+}
+
+/* ---- making a backup of a later moment ---- */
+
+/* The file is closed again, so that it has no WAL. */
+static void write_rows(struct replica *replica, const char *folder, struct slice rows)
+{
+    struct host_applied applied = host_applied(replica->host);
+    const struct tables_job write = {
+        .kind = TABLES_WRITE, .position = {applied.index, applied.state_hash}, .bytes = rows};
+    struct store_tables *tables = store_tables_new(&(struct store_tables_options){.folder = folder});
+    struct tables_report report;
+    store_tables_run(tables, &(struct tables_job){.kind = TABLES_OPEN}, &report);
+    if (report.error.code == ERROR_OK) store_tables_run(tables, &write, &report);
+    store_tables_free(tables);
+    replica->error = report.error;
+}
+
+static int advance(lua_State *L)
+{
+    struct replica *replica = check_replica(L);
+    struct host *host = replica->host;
+    struct slice bytes = check_slice(L, 2);
+    uint64_t last = (uint64_t)luaL_checkinteger(L, 3), before_ms = (uint64_t)luaL_checkinteger(L, 4);
+    raft_index timed_after = (raft_index)luaL_checkinteger(L, 5);
+    const char *folder = luaL_checkstring(L, 6);
+    struct buffer rows = {0};
+    struct raft_entry entry;
+    bool stopped = false, restored = false;
+    for (size_t size; bytes.size > 0 && !restored; bytes = slice_of(bytes.data + size, bytes.size - size)) {
+        if (raft_entry_decode(bytes, &entry, &size, &replica->error) != ERROR_OK) break;
+        check_follows(host, &entry);
+        stopped = entry.index > last ||
+                  (entry.index > timed_after && system_time_ms(host->system, entry.time_ms) >= before_ms);
+        if (!stopped && !host->dead) apply_whole(host, &entry);
+        if (stopped || host->dead) break;
+        buffer_append_slice(&rows, host->machine.changes(replica->fsm, entry.index));
+        buffer_clear(&replica->fired);
+        buffer_clear(&replica->logged);
+        while (host->apply->sweeps) restore_sweep(host);
+        restored = host->system->restored_index == entry.index && host->tables->declared;
+        if (entry.type != RAFT_CONFIGURATION) continue;
+        buffer_clear(&replica->configuration);
+        buffer_append_slice(&replica->configuration, entry.payload.bytes);
+        replica->configuration_index = entry.index;
+    }
+    if (replica->error.code == ERROR_OK && host->tables->declared && !restored)
+        write_rows(replica, folder, buffer_slice(&rows));
+    buffer_deinit(&rows);
+    raise_if_failed(L, &replica->error);
+    lua_createtable(L, 0, 4);
+    set_u64(L, "time_ms", system_now_ms(host->system));
+    set_u64(L, "index", host->apply->applied);
+    set_boolean(L, "stopped", stopped);
+    set_boolean(L, "restored", restored);
+    return 1;
+}
+
+/* Writes all that is in `data` with a head and checksums, and closes `data`, which may be null. False: see errno. */
+static bool write_part(FILE *file, struct backup_head *head, FILE *data)
+{
+    struct backup_writer writer;
+    struct buffer out = {0};
+    uint8_t block[BACKUP_BLOCK];
+    bool written = data != NULL;
+    backup_write_begin(&writer, head, &out);
+    while (written && writer.offset < writer.size) {
+        size_t size = writer.size - writer.offset < sizeof block ? writer.size - writer.offset : sizeof block;
+        written = fread(block, size, 1, data) == 1;
+        backup_write(&writer, slice_of(block, size), &out);
+        written = written && fwrite(out.data, out.size, 1, file) == 1;
+        buffer_clear(&out);
+    }
+    buffer_deinit(&out);
+    if (data != NULL) fclose(data);
+    return written;
+}
+
+static int write_backup(lua_State *L)
+{
+    const struct replica *replica = check_replica(L);
+    struct host *host = replica->host;
+    FILE *file = check_file(L, 2);
+    const char *tables = luaL_checkstring(L, 4);
+    struct backup_head head = {.cluster = (uint64_t)luaL_checkinteger(L, 3),
+                               .time_ms = system_now_ms(host->system),
+                               .app_hash = host->system->app_hash};
+    struct buffer state = {0};
+    struct stat rows;
+    host->snapshots->meta = (struct raft_snapshot_meta){.index = host->apply->applied,
+                                                        .term = host->apply->term,
+                                                        .chain = host->apply->log_chain,
+                                                        .configuration = buffer_slice(&replica->configuration),
+                                                        .configuration_index = replica->configuration_index,
+                                                        .has_tables = host->tables->declared};
+    snapshot_begin_parts(host);
+    for (bool more = true; more;) more = snapshot_encode(host, &state);
+    head.meta = host->snapshots->meta;
+    head.meta.size = state.size;
+    bool written = write_part(file, &head, fmemopen(state.data, state.size, "rb"));
+    buffer_deinit(&state);
+    if (!written || !head.meta.has_tables) return luaL_fileresult(L, written, NULL);
+    if (stat(tables, &rows) != 0) return luaL_fileresult(L, false, tables);
+    head.meta.size = (uint64_t)rows.st_size;
+    return luaL_fileresult(L, write_part(file, &head, fopen(tables, "rb")), NULL);
 }
 
 /* ---- reading the replica's state ---- */
@@ -271,8 +429,9 @@ int luaopen_moonclave_replica(lua_State *L)
 {
     static const luaL_Reg functions[] = {{"new", new_replica}, {"path_hash", path_hash}, {NULL, NULL}};
     static const luaL_Reg methods[] = {
-        {"restore", restore}, {"skip", skip}, {"apply", apply},       {"upgrade", upgrade},
-        {"get", get},         {"hash", hash}, {"__gc", free_replica}, {NULL, NULL},
+        {"restore", restore},           {"skip", skip},         {"apply", apply}, {"query", query},
+        {"upgrade", upgrade},           {"get", get},           {"hash", hash},   {"advance", advance},
+        {"write_backup", write_backup}, {"__gc", free_replica}, {NULL, NULL},
     };
     define_type(L, REPLICA, methods);
     luaL_newlib(L, functions);

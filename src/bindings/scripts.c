@@ -10,7 +10,6 @@
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
-#include "protocol/http/json.h"
 #include "script/api/api.h"
 #include "script/policy.h"
 
@@ -42,8 +41,7 @@ static void write_log(void *L, enum log_level level, const char *text)
 /* No handler runs, so the ports for requests and responses are not needed. */
 static int check_api(lua_State *L)
 {
-    const struct api_ports ports = {
-        .context = L, .get_report = get_report, .json_decode = json_to_data, .log = write_log, .memory_max = 1u << 30};
+    const struct api_ports ports = {.context = L, .get_report = get_report, .log = write_log, .memory_max = 1u << 30};
     struct slice bundle = check_slice(L, BUNDLE), config = check_slice(L, CONFIG), names = check_slice(L, NAMES);
     struct error error;
     lua_settop(L, NODE);

@@ -7,20 +7,20 @@
  *   states() -> table           Maps each cell of the coverage tables to whether the code can reach it.
  *   faults(), calms() -> names  The i-th name stands for bit i - 1 of the option `kinds` or `calm`.
  *   moments() -> kinds, types   Describes what the option `moment` gets (sim/moments.c).
- *   pack(value) -> bytes; unpack(bytes) -> value; json(value) -> text
+ *   pack(value) -> bytes; unpack(bytes) -> value
  *
  * The options are those of struct sim_options, under the names in sim/options.c. `bundle` has the bytes of the app.
  * If `trace` is true, the result has the lines of the trace. If it is a path, they are written there at once, and so
  * survive an assert. The options may have these functions, whose errors `run` and `advance` raise:
  *
- *   next(client, random) -> nil, or kind, name, arguments, consistency, timeout_ms
+ *   next(client, random) -> nil, or kind, name, arguments, consistency, timeout_ms, user
  *   state(index, state) -> true, or false and why
  *   ended(operation), applied(number, index, time), deployed(time, index)
  *   struck(number, kind, time, what), moment(time, step, kind, ...)
+ *   front(node, what, number, bytes) -> bytes, number
  */
 #include "bindings/modules.h"
 #include "bindings/sim/simulation.h"
-#include "protocol/http/json.h"
 #include "script/values.h"
 
 /* ---- results ---- */
@@ -193,7 +193,7 @@ static int push_asked(lua_State *L, uint64_t number)
     return number != 0;
 }
 
-/* ask(node, kind, name, arguments, consistency, timeout_ms) -> number */
+/* ask(node, kind, name, arguments, consistency, timeout_ms, user) -> number */
 static int simulation_ask(lua_State *L)
 {
     struct simulation *self = enter(L);
@@ -204,7 +204,7 @@ static int simulation_ask(lua_State *L)
     return push_asked(L, sim_ask(self->sim, node, &ask));
 }
 
-/* live(node, packed [name, arguments], tag, wait_ms) -> whether the node took it */
+/* live(node, packed [name, arguments, user], tag, wait_ms) -> whether the node took it */
 static int simulation_live(lua_State *L)
 {
     struct simulation *self = check_simulation(L);
@@ -226,6 +226,14 @@ static int simulation_live_reply(lua_State *L)
     lua_newtable(L);
     set_data(L, reply.code == ERROR_OK ? "result" : "error", reply.body);
     return 1;
+}
+
+/* send(node, connection, bytes) -> whether the node took the connection */
+static int simulation_send_bytes(lua_State *L)
+{
+    struct simulation *self = check_simulation(L);
+    return push_boolean(
+        L, simulation_send(self->sim, check_node(L, self, 2), (uint64_t)luaL_checkinteger(L, 3), check_slice(L, 4)));
 }
 
 /* inject(name, node, amount): see SIM_INJECTION_TABLE */
@@ -343,15 +351,6 @@ static int unpack(lua_State *L)
     return push_data(L, check_slice(L, 1));
 }
 
-static int json(lua_State *L)
-{
-    struct buffer text = {0};
-    struct error error;
-    lua_settop(L, 1);
-    if (json_from_value(push_encoded(L, 1), &text, &error) != ERROR_OK) return luaL_error(L, "%s", error.text);
-    return push_buffer(L, &text);
-}
-
 int luaopen_moonclave_simcore(struct lua_State *L)
 {
     static const luaL_Reg methods[] = {
@@ -372,13 +371,13 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {"state", simulation_state},
         {"live", simulation_live},
         {"live_reply", simulation_live_reply},
+        {"send", simulation_send_bytes},
         {"__gc", simulation_gc},
         {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"run", run},       {"new", simulation_new}, {"states", states},
-        {"faults", faults}, {"calms", calms},        {"pack", pack},
-        {"unpack", unpack}, {"json", json},          {"moments", push_moment_names},
+        {"run", run},     {"new", simulation_new}, {"states", states}, {"faults", faults},
+        {"calms", calms}, {"pack", pack},          {"unpack", unpack}, {"moments", push_moment_names},
         {NULL, NULL},
     };
     define_type(L, SIMULATION, methods);

@@ -14,8 +14,9 @@
  *   worker:take() -> bytes    Returns the next message, or nil if none has arrived.
  *   worker:ended() -> table   Returns nil while the child runs or sends, and then { status or signal, output }.
  *   worker:printed() -> text  Returns what a program has printed since the last call.
+ *   worker:pid() -> number    Returns the process id, or 0 after the end. A program leads its own process group.
  *   worker:terminate()        Sends SIGTERM.
- *   worker:kill()             Sends SIGKILL, and waits for the end.
+ *   worker:kill()             Sends SIGKILL, also to the rest of a program's group, and waits for the end.
  *
  * A worker is killed when it is collected. Of the output of a function, only the last 16 KiB are kept. A message is its
  * length (4 bytes, little-endian) and its bytes.
@@ -243,6 +244,11 @@ static int ended(lua_State *L)
     return 1;
 }
 
+static int get_pid(lua_State *L)
+{
+    return push_u64(L, (uint64_t)to_worker(L, 1)->pid);
+}
+
 static int terminate(lua_State *L)
 {
     const struct worker *worker = to_worker(L, 1);
@@ -255,6 +261,7 @@ static int stop(lua_State *L)
     struct worker *worker = to_worker(L, 1);
     if (worker->pid > 0) {
         kill(worker->pid, SIGKILL);
+        if (worker->is_program) kill(-worker->pid, SIGKILL);
         reap(worker);
     }
     return 0;
@@ -323,8 +330,8 @@ static int cores(lua_State *L)
 int luaopen_moonclave_workers(struct lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"take", take}, {"printed", printed}, {"ended", ended}, {"terminate", terminate},
-        {"kill", stop}, {"__gc", collect},    {NULL, NULL},
+        {"take", take}, {"printed", printed}, {"ended", ended},  {"terminate", terminate},
+        {"kill", stop}, {"pid", get_pid},     {"__gc", collect}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
         {"start", start}, {"run", run}, {"wait", wait_for}, {"take_signal", take_signal},

@@ -9,6 +9,7 @@
 #include "node/node.h"
 #include "script/library.h"
 #include "script/sandbox/math.h"
+#include "store/tables/reader.h"
 #include "worker/pool.h"
 
 #include <assert.h>
@@ -41,10 +42,13 @@ static const struct row rows[] = {
     ROW(log_level, TEXT),
     ROW(peers, LIST),
     ROW(join, LIST),
+    ROW(auto_join, BOOLEAN),
+    ROW(policy, TEXT),
     ROW(labels, BYTES),
     ROW(config, BYTES),
     ROW(settings, SETTINGS),
     ROW(secret_file, TEXT),
+    ROW(app_secrets, TEXT),
     ROW(tls_cert, TEXT),
     ROW(tls_key, TEXT),
     ROW(insecure, BOOLEAN),
@@ -154,6 +158,7 @@ int cli_main(int argc, char **argv)
         return EXIT_USAGE;
     }
     numbers_verify();
+    tables_reader_limit_memory();
     if (argc > 0) note_program(argv[0]);
     mp_write_map(&options, 1);
     mp_write_text(&options, "words");

@@ -21,7 +21,9 @@
 #include "base/log.h"
 #include "base/types/machine.h"
 #include "base/types/request.h"
+#include "base/types/select.h"
 #include "base/types/settings.h"
+#include "base/types/tables.h"
 #include "raft/raft.h"
 
 struct host;
@@ -117,6 +119,14 @@ struct host_divergence_dump {
     struct slice commands; /* the result of host_last_commands when the difference was found; may be empty */
 };
 
+/* A SELECT that is to run on the tables' file. Borrowed for the call. */
+struct host_select {
+    uint64_t token;     /* never 0 */
+    struct slice bytes; /* see base/types/select.h */
+    size_t bytes_max;   /* of its result */
+    uint64_t ms_max;    /* how long it may run */
+};
+
 struct host_ports {
     void *context;
 
@@ -130,6 +140,9 @@ struct host_ports {
     void (*log_read)(void *context, uint64_t token, raft_index first, raft_index last, size_t max_bytes);
     /* Starts a job on snapshot files, which completes with host_snapshot_done. */
     void (*snapshot)(void *context, const struct host_snapshot_job *job);
+    /* Starts a job on the file of the SQL tables, and copies it. It completes with host_tables_done. Null means that
+     * this host keeps no rows. */
+    void (*tables)(void *context, const struct tables_job *job);
     /* Measures the disk after all writes and jobs given so far, and completes with host_disk_measured. One measurement
      * is pending at most. Null means that the node does not plan its disk. */
     void (*measure_disk)(void *context, const struct host_release *release);
@@ -154,6 +167,14 @@ struct host_ports {
      * completion. Both may be null: calls of the machine then run at once, however long they take. */
     void (*background)(void *context, void (*run)(void *job), void *job);
     void (*background_wait)(void *context);
+
+    /* Runs a SELECT in the background, on the tables' file as it is then. Many may be pending. Each completes with
+     * host_selected, unless it is cancelled. Both may be null if the machine has no tables. */
+    void (*select)(void *context, const struct host_select *select);
+    void (*cancel_select)(void *context, uint64_t token);
+    /* Prepares the SELECTs of an app that is to be deployed. It is called in the background, like a call of the
+     * machine. SCRIPT: one is not valid. TIMEOUT: the call was interrupted. May be null. */
+    enum error_code (*check_selects)(void *context, struct slice bundle, struct error *error);
 
     /* Reports that the machine is about to apply this entry, or with 0 that it has returned. If the process dies, the
      * last index reported here is the entry that crashed it, and the next process passes it in
@@ -205,6 +226,8 @@ struct host_options {
     size_t peer_count;
     const char *const *join; /* --join: addresses of members; null: not given. Copied */
     size_t join_count;
+    bool auto_join;      /* with `peers`: an uninitialized node joins the cluster if that exists already */
+    bool was_removed;    /* with `auto_join`: the node has set data aside, so a cluster exists, and it founds none */
     struct slice labels; /* for --join: a msgpack map of texts, or empty. Copied */
     struct slice bundle; /* the local app (script/bundle.h), or empty. Copied */
     struct slice config; /* the app's config: one msgpack value. Copied */
@@ -213,6 +236,7 @@ struct host_options {
     uint64_t seed;         /* the seed of all randomness in the host */
     struct host_crash_marker crash_marker;
     enum host_consistency consistency; /* as last passed to ports.store_consistency */
+    bool has_upload;                   /* an earlier process has left the SQL tables of a backup on the disk */
     bool redact_state;     /* keys and values of the state appear only in the log, not in events or host_divergence */
     size_t apply_slice_us; /* time limit for applying in one turn; 0: none */
     /* Where each setting came from; copied. Null means that every setting that is not the default came from a flag. */
@@ -239,10 +263,31 @@ void host_bootstrapped(struct host *host, enum error_code code, const struct err
 void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries, size_t count,
                    enum error_code code, const struct error *error);
 void host_snapshot_done(struct host *host, const struct host_snapshot_report *report);
+void host_tables_done(struct host *host, const struct tables_job *job, const struct tables_report *report);
 void host_disk_measured(struct host *host, const struct host_disk *disk); /* null: the disk cannot be measured */
+
+/* ---- the SQL tables (replica/README.md) ---- */
+/* Ports may call these functions, because they do not enter the host. */
+struct host_tables {
+    bool declared; /* the app has or has had tables */
+    bool readable; /* the file belongs to the state, and is not ahead of it. A read must begin and end while it is */
+    bool lacking;  /* the node applies nothing until it has a copy of the file */
+    bool full;     /* the last write has found the disk full */
+    bool delayed;  /* a long write, such as a new index, keeps the file behind the state */
+    raft_index reached;  /* a read that begins now sees the rows of all entries up to here; 0: not readable */
+    uint64_t generation; /* changes when the file is replaced */
+    uint64_t copied_bytes, copy_bytes; /* of the copy that is being fetched; 0: none */
+};
+#define TABLES_LOST_ADVICE \
+    "If none does, start the members that are down. If no member has the rows, start a new cluster and restore a " \
+    "backup"
+struct host_tables host_tables(const struct host *host);
+/* A backup begins (+1), goes on (0) or ends (-1) reading the copy that the answer to its request has named. */
+void host_tables_hold(struct host *host, uint64_t copy, int change);
 
 /* ---- the background ---- */
 void host_background_done(struct host *host);
+void host_selected(struct host *host, uint64_t token, const struct select_outcome *outcome);
 /* Returns true while the machine runs in the background. Nobody may look at the machine or its state then. */
 bool host_machine_busy(const struct host *host);
 
@@ -254,7 +299,7 @@ void host_hello(struct host *host, struct hello *hello);
  * refuse it with `error`, whose text is for the logs of both sides. */
 enum error_code host_receive_hello(struct host *host, const struct hello *hello, struct error *error);
 /* A peer refused this node (HELLO_REFUSED). After WIPED an uninitialized node takes no part in the cluster, unless it
- * was started with --join: then it keeps asking until the server that had its id is removed. A member ignores WIPED. */
+ * may join: then it keeps asking until the server that had its id is removed. A member ignores WIPED. */
 void host_refused(struct host *host, const struct raft_id *by, enum error_code code, const char *text);
 /* These take messages from a peer whose hello was accepted. `from` is the identity in that hello. */
 void host_receive(struct host *host, const struct identity *from, const struct raft_message *message);
@@ -276,6 +321,9 @@ void host_peer_arriving(struct host *host, const struct identity *from);
 void host_submit(struct host *host, uint64_t request_id, const struct request *request);
 /* The request gets no reply; its command may still take effect. An unknown request id is ignored. */
 void host_cancel(struct host *host, uint64_t request_id);
+/* The request's client sends no more, and has probably left. A SELECT ends after a second, also on the leader.
+ * Other requests are not affected, and an unknown request id is ignored. */
+void host_client_ended(struct host *host, uint64_t request_id);
 
 #define HOST_LARGE_RESULT_BYTES 65536 /* a result is large from this size on */
 
@@ -297,10 +345,17 @@ bool host_revoked(const struct host *host, const char *name);
 /* Stops gracefully: refuses new requests with SHUTTING_DOWN, answers the waiting ones, finishes all writes, then calls
  * ports.stopped. */
 void host_stop(struct host *host);
+/* Announces a stop (members/leaving.c). The node works as before; call host_stop once host_may_stop returns true. */
+void host_leave(struct host *host);
+bool host_leaving(const struct host *host);
+bool host_may_stop(const struct host *host);
+/* Returns whether the host has begun to stop by itself, because this node was removed from the cluster. */
+bool host_was_removed(const struct host *host);
 
 /* Returns whether this node is a member, knows the leader, has loaded the app, and has applied all entries that were
  * committed when it first knew the leader and the app. */
 bool host_ready(const struct host *host);
+bool host_votes(const struct host *host); /* in the newest configuration that this node has */
 bool host_is_leader(const struct host *host);
 /* Returns the term in which this node leads, as the app sees it in ctx.term and task.term, for a request's fence.
  * Returns 0 if this node does not lead, or has not yet applied the entries of earlier leaders. */
@@ -311,6 +366,8 @@ uint64_t host_cluster(const struct host *host);
 const char *host_member_address(const struct host *host, const char *id);
 /* Returns the address of a process that was refused in the last minute for using this id, or null. It is borrowed. */
 const char *host_duplicate_address(const struct host *host, const char *id);
+/* Returns the address of a node of another cluster that was refused in the last minute, or null. It is borrowed. */
+const char *host_foreign_address(const struct host *host);
 /* Has the connection to this member broken since its last hello? */
 bool host_member_lost(const struct host *host, const char *id);
 /* Returns what another member runs on, from its last hello, or null if that is not known. It is borrowed. */
@@ -434,6 +491,8 @@ struct host_load {
     uint64_t leaderless_us;     /* how long no leader has been known; 0: there is one */
     uint64_t clock_ms;          /* the replicated clock */
     bool disk_slow, apply_slow; /* now, or in the last seconds */
+    uint64_t slowest_us;        /* with apply_slow: how long the slowest entry took */
+    const char *slowest;        /* and the command that it ran, or ""; borrowed from the host */
 };
 struct host_load host_load(const struct host *host);
 void host_limits(const struct host *host, struct limits *limits); /* Fills in the rows of the host and its machine. */

@@ -232,6 +232,9 @@ void net_peer_lost(struct net_peer *peer);
 void net_peer_confirm(struct net_peer *peer);
 /* The peer is known to be up: tries now instead of after the backoff. */
 void net_peer_retry_now(struct net_peer *peer);
+/* The peer has opened a connection from `ip`. If the peer is known by a name, `ip` is tried after the addresses of the
+ * name, until an attempt fails: a resolver may remember an old address for long. Other texts than IPs are ignored. */
+void net_peer_seen(struct net_peer *peer, const char *ip);
 /* Stops connecting, and frees the peer; null is allowed. A connected stream stays with its owner. */
 void net_peer_close(struct net_peer *peer);
 

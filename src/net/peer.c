@@ -10,7 +10,7 @@
  * A name may have several addresses, some of them dead (::1 and 127.0.0.1, an old line in the hosts file). They
  * are tried in the resolver's order, the next one after a quarter of a second (RFC 8305 §5) or as soon as the
  * last one has failed; the first to connect is used. The next attempt begins with the address that worked or, if
- * that was not a node, with the one after it.
+ * that was not a node, with the one after it. The address from which the peer has connected is one more.
  */
 #include "net/internal.h"
 
@@ -20,6 +20,7 @@
 
 #include <assert.h>
 #include <stdio.h>
+#include <string.h>
 
 #define BACKOFF_MS_MIN  20
 #define BACKOFF_MS_MAX  1000
@@ -41,6 +42,7 @@ struct net_peer {
     struct net_stream *streams[NET_ADDRESSES_MAX]; /* one for each address while it is tried, else null */
     size_t tried;                                  /* addresses tried so far, starting at `first` */
     size_t first;                                  /* where the next attempt begins */
+    struct sockaddr_storage seen;                  /* from net_peer_seen, with the peer's port; zero: none */
     enum peer_state state;
     uint64_t backoff_ms;
     struct random random;
@@ -71,6 +73,7 @@ static void close_streams(struct net_peer *peer)
 
 static void attempt_failed(struct net_peer *peer, const char *why)
 {
+    peer->seen = (struct sockaddr_storage){0};
     wait_and_retry(peer);
     peer->events->failed(peer->context, why);
     if (peer->refused && peer->state == PEER_WAITING && peer->events->refused) peer->events->refused(peer->context);
@@ -169,17 +172,26 @@ static void timer_closed(uv_handle_t *handle)
     maybe_free(peer);
 }
 
+/* Appends `seen` to the addresses of the attempt. Returns false if there is none, or it is among them. */
+static bool add_seen(struct net_peer *peer)
+{
+    struct net_addresses *addresses = &peer->addresses;
+    if (peer->seen.ss_family == AF_UNSPEC || addresses->count == NET_ADDRESSES_MAX) return false;
+    for (size_t i = 0; i < addresses->count; i++) {
+        if (memcmp(&addresses->items[i], &peer->seen, sizeof peer->seen) == 0) return false;
+    }
+    addresses->items[addresses->count++] = peer->seen;
+    return true;
+}
+
 static void resolved(uv_getaddrinfo_t *request, int status, struct addrinfo *found)
 {
     struct net_peer *peer = request->data;
     peer->resolver_busy = false;
     if (peer->state == PEER_RESOLVING) {
-        if (status == 0) {
-            net_addresses_copy(&peer->addresses, found);
-            connect_next(peer, 0);
-        } else {
-            attempt_failed(peer, uv_strerror(status));
-        }
+        net_addresses_copy(&peer->addresses, status == 0 ? found : NULL);
+        add_seen(peer);
+        connect_next(peer, status);
     }
     uv_freeaddrinfo(found);
     maybe_free(peer);
@@ -230,6 +242,7 @@ void net_peer_lost(struct net_peer *peer)
 {
     assert(peer->state == PEER_UP);
     if (!peer->confirmed) peer->first++;
+    if (!peer->confirmed && peer->first == peer->addresses.count) peer->seen = (struct sockaddr_storage){0};
     wait_and_retry(peer);
     if (peer->confirmed && uv_now(peer->net->loop) - peer->up_ms >= BACKOFF_MS_MIN) net_peer_retry_now(peer);
 }
@@ -246,6 +259,19 @@ void net_peer_retry_now(struct net_peer *peer)
     if (peer->state != PEER_WAITING) return;
     peer->backoff_ms = BACKOFF_MS_MIN;
     uv_timer_start(&peer->timer, attempt, 0, 0);
+}
+
+void net_peer_seen(struct net_peer *peer, const char *ip)
+{
+    struct sockaddr_storage source = {0};
+    if (net_address_numeric(peer->host, peer->port, &(struct sockaddr_storage){0})) return;
+    if (!net_address_numeric(ip, peer->port, &source)) return;
+    peer->seen = source;
+    if (peer->state != PEER_CONNECTING || !add_seen(peer)) return;
+    close_streams(peer); /* an old address may never answer, so the attempt begins again, with the new one */
+    peer->first = peer->addresses.count - 1;
+    peer->tried = 0;
+    connect_next(peer, 0);
 }
 
 void net_peer_close(struct net_peer *peer)

@@ -5,8 +5,10 @@
 #include "node/internal.h"
 
 #include "base/memory.h"
+#include "base/msgpack/mp.h"
 #include "script/bundle.h"
 #include "script/policy.h"
+#include "store/tables/reader.h"
 
 static void log_script_line(void *component, const char *text)
 {
@@ -20,6 +22,7 @@ void app_open(struct node *node)
     node->fsm = fsm_new(&node->options->settings, log_script_line, "fsm");
     node->policy = policy_vm_new(log_script_line, "policy");
     const struct node_options *options = node->options;
+    policy_vm_choose(node->policy, options->policy);
     const struct server_options server = {
         .loop = &node->loop,
         .net = node->net,
@@ -30,6 +33,7 @@ void app_open(struct node *node)
         .advertise = options->advertise,
         .http = options->http,
         .secret_file = options->secret_file,
+        .app_secrets = options->app_secrets,
         .tls_cert = options->tls_cert,
         .tls_key = options->tls_key,
         .origins = options->origins.items,
@@ -54,7 +58,7 @@ static void warn_if_local_app_differs(struct node *node, struct slice bundle)
 {
     struct buffer local = {0};
     const char *path = node->options->app;
-    if (path != NULL && bundle_read(path, &local, NULL) == ERROR_OK &&
+    if (path != NULL && bundle_read(path, &local, NULL, NULL) == ERROR_OK &&
         bundle_hash(buffer_slice(&local)) != bundle_hash(bundle)) {
         log_write(LOG_LEVEL_WARN, "app", "the app in %s is not the cluster's: the node runs the cluster's", path);
     }
@@ -72,6 +76,26 @@ void app_load(struct node *node)
     if (policy_vm_load(node->policy, bundle, &error) != ERROR_OK)
         log_write(LOG_LEVEL_ERROR, "policy", "%s: the membership stays as it is", error.text);
     workers_load(node->workers, fsm_names(node->fsm));
+}
+
+enum error_code app_check_selects(const struct fsm *fsm, struct slice bundle, struct error *error)
+{
+    struct buffer declared = {0}, plan = {0};
+    struct slice schema, queries = {0}, name, sql;
+    struct error why;
+    enum error_code code = fsm_sql_of(fsm, bundle, &declared);
+    (void)mp_map_get(buffer_slice(&declared), "queries", &queries);
+    struct mp_reader all = mp_reader_of(queries);
+    bool has_queries = mp_map_get(buffer_slice(&declared), "tables", &schema) && mp_read_map(&all, &(uint32_t){0});
+    if (code != ERROR_TIMEOUT) code = ERROR_OK;
+    while (has_queries && code == ERROR_OK && mp_read_string(&all, &name) && mp_read_string(&all, &sql)) {
+        if (tables_check_select(schema, sql, &plan, &why) == ERROR_OK) continue;
+        code = error_set(error, ERROR_SCRIPT, "fsm.lua: sql.queries.%.*s: %.300s", (int)name.size,
+                         (const char *)name.data, why.text);
+    }
+    buffer_deinit(&declared);
+    buffer_deinit(&plan);
+    return code;
 }
 
 /* ---- the policy ---- */

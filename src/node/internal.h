@@ -38,7 +38,8 @@ struct node {
     struct log_thread *log_thread;
     struct snapshot_thread *snapshot_thread;
     struct machine_thread *machine_thread;
-    volatile uint64_t *crash_marker; /* the mapped page; null: there is none */
+    struct tables_thread *tables_thread; /* null until the app has SQL tables */
+    volatile uint64_t *crash_marker;     /* the mapped page; null: there is none */
     struct fsm *fsm;
     struct host *host;
     struct server *server;
@@ -48,6 +49,7 @@ struct node {
     struct peers *peers;
     struct listeners *listeners;
     struct overview *overview;
+    struct buffer tables; /* what monitor/stats.c has last read of the state's tables */
 
     uv_timer_t timer;     /* calls host_timer */
     uint64_t deadline_us; /* when the host wants to be called; 0: never */
@@ -61,11 +63,17 @@ struct node {
     bool exposed; /* store_is_exposed, at the start; asked again only while true, because the disk may stall */
     const char *volatile_data; /* store_why_volatile, unless the data is meant to be temporary */
     bool stopping, stopped;
+    bool rejoins; /* the node was removed, and starts again with an empty data folder */
     enum exit_status status;
     uint64_t started_ms;
     struct divergence_dump *dump; /* being written, or the last one; null: none */
     LIST_HEAD(, backup) backups;  /* in progress */
     uint64_t backup_token;        /* the last one given out */
+    struct {
+        raft_index index;  /* its last entry; 0: no archiver has reported */
+        uint64_t age_ms;   /* how long ago it had all committed entries, */
+        uint64_t noted_ms; /* as of so long after the start of this process */
+    } archive;
 };
 
 /* ---- internal.c ---- */
@@ -93,8 +101,18 @@ void machine_thread_wait(void *node);                                   /* host_
 void machine_thread_collect(struct node *node);                         /* tells the host if the job has returned */
 void machine_thread_close(struct node *node);                           /* no job may be running */
 
+/* ---- disk/tables_thread.c ---- */
+void tables_thread_submit(void *node, const struct tables_job *job);     /* host_ports.tables */
+void tables_thread_collect(struct node *node);                           /* passes on the reports */
+void tables_thread_select(void *node, const struct host_select *select); /* host_ports.select */
+void tables_thread_cancel_select(void *node, uint64_t token);            /* host_ports.cancel_select */
+void tables_thread_close(struct node *node);
+
 /* ---- app.c: the scripts ---- */
 void app_open(struct node *node);
+/* See host_ports.check_selects. `fsm` gives the settings. An app that does not load passes, because all nodes refuse
+ * it alike. */
+enum error_code app_check_selects(const struct fsm *fsm, struct slice bundle, struct error *error);
 void app_load(struct node *node); /* loads the app that host_ports.loaded has announced */
 void app_close(struct node *node);
 /* host_ports.policy: who may be a member; answered at the end of the turn. */
@@ -120,15 +138,18 @@ void listener_stop_accepting(struct node *node); /* accepts no more connections 
 void listener_close(struct node *node);
 
 /* ---- disk/backup.c: a snapshot as a file, to a client ---- */
-/* The first four are described in struct server_ports. */
+/* The first six are described in struct server_ports. */
 struct backup *backup_begin(void *node, const struct request *options, backup_answer *answer, void *context,
                             struct error *error);
+struct backup *backup_log(void *node, raft_index first, backup_answer *answer, void *context);
+void backup_archived(void *node, raft_index index, uint64_t age_ms);
 bool backup_is_busy(const struct backup *backup);         /* an answer is still to come; null is allowed */
 void backup_next(struct backup *backup);                  /* not while it is busy */
 void backup_end(struct backup *backup);                   /* null is allowed */
 void backups_unpin(struct node *node, raft_index before); /* Backups of older snapshots fail once those are deleted. */
 bool backups_own(uint64_t token); /* is this the token of a read for a backup? Then backups_read takes the report */
 void backups_read(struct node *node, const struct host_snapshot_report *report);
+void backups_read_tables(struct node *node, uint64_t token, const struct tables_report *report);
 
 /* ---- peer/outgoing.c, peer/incoming.c: the connections between nodes ---- */
 void peers_open(struct node *node);

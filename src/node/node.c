@@ -13,13 +13,18 @@
 #include "script/bundle.h"
 #include "script/library.h"
 #include "script/policy.h"
+#include "store/tables/tables.h"
 
 #include <assert.h>
+#include <errno.h>
+#include <ftw.h>
 #include <inttypes.h>
+#include <limits.h>
 #include <pwd.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/random.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -48,7 +53,54 @@ static enum exit_status print_error(const struct error *error)
     return exit_status_of(error->code);
 }
 
+/* ---- the data of a removed node ---- */
+
+#define ASIDE ".removed"
+
+struct aside {
+    char from[PATH_MAX], to[PATH_MAX + sizeof ASIDE];
+};
+
+/* Finds where `folder` really is, so that a symbolic link to it stays, and where it is set aside. */
+static bool find_aside(const char *folder, struct aside *aside)
+{
+    if (realpath(folder, aside->from) == NULL) return false;
+    snprintf(aside->to, sizeof aside->to, "%s" ASIDE, aside->from);
+    return true;
+}
+
+static bool has_set_aside(const char *folder)
+{
+    struct aside aside;
+    return find_aside(folder, &aside) && access(aside.to, F_OK) == 0;
+}
+
+static int remove_entry(const char *path, const struct stat *status, int type, struct FTW *position)
+{
+    (void)status, (void)type;
+    return position->level > 0 ? remove(path) : 0;
+}
+
+/* Renames the data folder to FOLDER.removed in one step, and makes an empty one. What an earlier removal has left there
+ * is deleted, or else a node that is removed again and again would fill its disk. */
+static enum error_code set_aside(const char *folder, struct error *error)
+{
+    struct aside aside;
+    bool has_room = find_aside(folder, &aside) &&
+                    (nftw(aside.to, remove_entry, 8, FTW_DEPTH | FTW_PHYS | FTW_MOUNT) == 0 || errno == ENOENT);
+    if (!has_room || rename(aside.from, aside.to) != 0 || mkdir(aside.from, 0700) != 0)
+        return error_set(error, ERROR_IO,
+                         "%s cannot be set aside: %s. Move its files away; if it is a mount point, give --data a "
+                         "folder inside it",
+                         folder, strerror(errno));
+    log_write(LOG_LEVEL_WARN, "node", "the old data is now in %s, until the next removal: this node joins again",
+              aside.to);
+    return ERROR_OK;
+}
+
 /* ---- a turn ---- */
+
+static void node_stop(struct node *node, const char *why);
 
 static bool turn(void *context)
 {
@@ -59,6 +111,7 @@ static bool turn(void *context)
     bool more = host_turn(node->host);
     /* A host that has more to do gets its next turn when the messages and writes of this one have left. */
     for (int i = 0; i < DEFERRED_ROUNDS && net_run_deferred(node->net) && !more; i++) more = host_turn(node->host);
+    if (host_may_stop(node->host) && !node->stopping) node_stop(node, "the cluster can do without this node");
     log_thread_set_committed(node->log_thread, host_committed(node->host));
     if (server_app(node->server)->load_due) app_load(node);
     workers_turn(node->workers, host_ready(node->host) ? host_fence_term(node->host) : 0);
@@ -75,6 +128,7 @@ static void woken(void *context)
     log_thread_collect(node->log_thread);
     snapshot_thread_report(node->snapshot_thread);
     machine_thread_collect(node);
+    tables_thread_collect(node);
 }
 
 /* ---- stopping ---- */
@@ -108,7 +162,16 @@ static void node_stop(struct node *node, const char *why)
 
 static void signalled(uv_signal_t *handle, int number)
 {
-    node_stop(handle->data, number == SIGINT ? "interrupted" : "told to stop");
+    struct node *node = handle->data;
+    uint64_t delay_ms = node->options->settings.stop_delay_ms;
+    if (number == SIGINT || delay_ms == 0 || node->stopping || host_leaving(node->host)) {
+        node_stop(node, number == SIGINT ? "interrupted" : "told to stop");
+        return;
+    }
+    log_write(LOG_LEVEL_INFO, "node", "told to stop: serves for another %" PRIu64 " ms (stop_delay_ms)", delay_ms);
+    server_leave(node->server);
+    host_leave(node->host);
+    net_request_turn(node->net);
 }
 
 static void alloc_stdin(uv_handle_t *handle, size_t wanted, uv_buf_t *memory)
@@ -185,6 +248,8 @@ static struct host *make_host(struct node *node, struct slice bundle)
         .peer_count = options->peers.count,
         .join = options->join.count > 0 ? options->join.items : NULL,
         .join_count = options->join.count,
+        .auto_join = options->auto_join,
+        .was_removed = options->auto_join && has_set_aside(options->data),
         .labels = options->labels,
         .bundle = bundle,
         .config = options->config,
@@ -193,6 +258,7 @@ static struct host *make_host(struct node *node, struct slice bundle)
         .seed = random_number(),
         .crash_marker = crash_marker_open(node),
         .consistency = divergence_marker_read(node),
+        .has_upload = store_tables_exist(options->data, TABLES_OF_BACKUP),
         .redact_state = options->secret_file != NULL,
         .apply_slice_us = APPLY_SLICE_US,
         .sources = &options->sources,
@@ -214,13 +280,14 @@ static void close_all(struct node *node)
     peers_close(node);
     overview_close(node);
     trim_close(node);
+    tables_thread_close(node);
     snapshot_thread_stop(node->snapshot_thread);
     log_thread_stop(node->log_thread);
     host_free(node->host);
     machine_thread_close(node);
     snapshot_thread_free(node->snapshot_thread);
     log_thread_free(node->log_thread);
-    if (__lsan_do_leak_check != NULL) fsm_free(node->fsm); /* only for leak checks: freeing can take seconds */
+    if (node->rejoins || __lsan_do_leak_check != NULL) fsm_free(node->fsm); /* freeing can take seconds */
     divergence_dump_wait(node);
     crash_marker_close(node);
     net_run_deferred(node->net); /* the remaining calls only free their memory */
@@ -260,6 +327,8 @@ static enum exit_status serve(struct node *node, struct slice bundle)
         net_request_turn(node->net);
         while (!node->stopped) uv_run(&node->loop, UV_RUN_ONCE);
         workers_wait(node->workers);
+        node->rejoins =
+            options->auto_join && host_was_removed(node->host) && !node->stopping && !host_leaving(node->host);
         log_write(LOG_LEVEL_INFO, "node", "%s: stopped", options->id);
     } else {
         node->status = print_error(&error);
@@ -283,6 +352,7 @@ static enum exit_status run(struct node *node, struct slice bundle)
     server_free(node->server);
     memory_free(node->listeners);
     memory_free(node->overview);
+    buffer_deinit(&node->tables);
     return status;
 }
 
@@ -294,8 +364,12 @@ static enum exit_status open_and_run(struct node *node, struct slice bundle)
                                           .history = true,
                                           .trailing_entries = node->options->settings.trailing_entries};
     struct error error;
+    store_tables_set_temporary_folder(options.folder);
     enum error_code code = store_open(&options, &node->store, &error);
     if (code == ERROR_OK) code = read_last_entries(node, &error);
+    if (code == ERROR_OK && store_identity(node->store)->cluster == 0 && store_tables_exist(options.folder, TABLES_OWN))
+        code = error_set(&error, ERROR_USAGE, "%s has SQL tables, but no log that they belong to: move %s* away",
+                         options.folder, TABLES_FILE);
     node->exposed = store_is_exposed(options.folder);
     if (!node->options->temporary_data) node->volatile_data = store_why_volatile(options.folder);
     enum exit_status status = code == ERROR_OK ? run(node, bundle) : print_error(&error);
@@ -303,6 +377,20 @@ static enum exit_status open_and_run(struct node *node, struct slice bundle)
     store_entries_free(&node->last_entries);
     store_close(node->store);
     return status;
+}
+
+/* Runs the node, and again with an empty data folder after each removal. */
+static enum exit_status run_and_rejoin(const struct node *first, struct slice bundle)
+{
+    for (;;) {
+        struct node_options options = *first->options;
+        struct node node = *first;
+        struct error error;
+        node.options = &options;
+        enum exit_status status = open_and_run(&node, bundle);
+        if (!node.rejoins) return status;
+        if (set_aside(options.data, &error) != ERROR_OK) return print_error(&error);
+    }
 }
 
 static enum error_code find_api_user(struct node *node, struct error *error)
@@ -333,15 +421,18 @@ enum exit_status node_run(const struct node_options *options)
     enum error_code code = write_guards_verify(&error);
     if (code == ERROR_OK) code = find_api_user(&node, &error);
     if (code == ERROR_OK && options->app != NULL) {
-        code = bundle_read(options->app, &bundle, &error);
+        code = bundle_read(options->app, &bundle, NULL, &error);
         if (code == ERROR_OK) {
             struct error reason;
             code = fsm_check(buffer_slice(&bundle), options->config, &options->settings, &reason);
+            struct fsm *fsm = fsm_new(&options->settings, NULL, NULL);
+            if (code == ERROR_OK) code = app_check_selects(fsm, buffer_slice(&bundle), &reason);
+            fsm_free(fsm);
             if (code == ERROR_OK) code = policy_check(buffer_slice(&bundle), &reason);
             if (code != ERROR_OK) error_set(&error, code, "%s: %s", options->app, reason.text);
         }
     }
-    enum exit_status status = code == ERROR_OK ? open_and_run(&node, buffer_slice(&bundle)) : print_error(&error);
+    enum exit_status status = code == ERROR_OK ? run_and_rejoin(&node, buffer_slice(&bundle)) : print_error(&error);
     buffer_deinit(&bundle);
     return status;
 }

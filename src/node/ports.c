@@ -113,6 +113,11 @@ static void loaded(void *context, struct slice bundle, struct slice config)
     net_request_turn(node->net);
 }
 
+static enum error_code check_selects(void *context, struct slice bundle, struct error *error)
+{
+    return app_check_selects(((struct node *)context)->fsm, bundle, error);
+}
+
 void ports_stopped(void *context)
 {
     struct node *node = context;
@@ -148,6 +153,10 @@ struct host_ports ports_for_host(struct node *node)
         .bootstrap = bootstrap,
         .log_read = log_read,
         .snapshot = snapshot,
+        .tables = tables_thread_submit,
+        .select = tables_thread_select,
+        .cancel_select = tables_thread_cancel_select,
+        .check_selects = check_selects,
         .measure_disk = measure_disk,
         .send = peers_send,
         .forward = peers_forward,
@@ -189,10 +198,13 @@ struct server_ports ports_for_server(struct node *node)
         .context = node,
         .status = status_write,
         .health = health_write,
+        .stats = stats_write,
         .metrics = metrics_write,
         .last_commands = last_commands,
         .overview = overview_begin,
         .backup_begin = backup_begin,
+        .backup_log = backup_log,
+        .backup_archived = backup_archived,
         .backup_is_busy = backup_is_busy,
         .backup_next = backup_next,
         .backup_end = backup_end,

@@ -37,11 +37,11 @@ static void trim(uv_timer_t *timer)
     if (reuses_pages(node)) {
         pause_ms = PAUSE_MIN_MS;
     } else if (!state_release_memory()) {
-        uint64_t began_ns = budget_cpu_ns();
+        uint64_t began_ns = budget_clock_ns(CLOCK_THREAD_CPUTIME_ID);
         peers_trim(node);
         memory_trim();
         node->trimmed_ms = net_turn_ms(node->net);
-        pause_ms = PAUSE_MIN_MS + (budget_cpu_ns() - began_ns) * PAUSE_FACTOR / 1000000;
+        pause_ms = PAUSE_MIN_MS + (budget_clock_ns(CLOCK_THREAD_CPUTIME_ID) - began_ns) * PAUSE_FACTOR / 1000000;
     }
     uv_timer_start(timer, trim, pause_ms < PAUSE_MAX_MS ? pause_ms : PAUSE_MAX_MS, 0);
 }

@@ -73,12 +73,12 @@ static void send_chunk(struct raft *raft, const struct raft_peer *peer, const st
     raft_send(raft, &message);
 }
 
-/* Begins a new attempt: with the same snapshot if part of it has arrived, otherwise with the newest. */
+/* Begins a new attempt: with the same snapshot if part of it has arrived or it is held, otherwise with the newest. */
 static void offer(struct raft *raft, struct raft_peer *peer)
 {
     static const struct raft_payload nothing = {0};
     struct raft_sending *sending = &peer->sending;
-    if (sending->acked == 0) {
+    if (sending->acked == 0 && !raft->settings.holds_offers) {
         sending->index = raft_snapshots_newest(raft)->index;
         peer->next = sending->index + 1;
     }

@@ -45,6 +45,7 @@ struct raft_settings {
     size_t snapshot_window;      /* chunks in flight per follower */
     size_t trailing_entries;     /* kept in the log before a snapshot's end, for slow followers */
     enum raft_keep keep;
+    bool holds_offers;      /* a newer snapshot does not replace one that is offered: a follower is preparing for it */
     uint64_t slow_write_us; /* a disk that takes this long for a write may be too slow to lead; 0: no disk is */
 };
 

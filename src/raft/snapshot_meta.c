@@ -7,7 +7,7 @@
 #include <assert.h>
 #include <string.h>
 
-enum { AT_FORMAT = 0, AT_FIELDS = 8, AT_CONFIGURATION_SIZE = 64, AT_CHECKSUM = 72 };
+enum { AT_FORMAT = 0, AT_TABLES = 1, AT_FIELDS = 8, AT_CONFIGURATION_SIZE = 64, AT_CHECKSUM = 72 };
 
 static uint64_t checksum_of(const uint8_t *header, struct slice configuration)
 {
@@ -19,6 +19,7 @@ void raft_snapshot_meta_encode(const struct raft_snapshot_meta *meta, struct buf
     assert(meta->configuration.size <= UINT32_MAX);
     uint8_t header[RAFT_SNAPSHOT_META_HEADER_SIZE] = {0};
     header[AT_FORMAT] = FORMAT_LEVEL;
+    header[AT_TABLES] = meta->has_tables;
     const uint64_t fields[] = {meta->index,
                                meta->term,
                                meta->chain,
@@ -54,6 +55,7 @@ enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapsh
                                 &meta->configuration_index};
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) *fields[i] = get_u64(at + AT_FIELDS + 8 * i);
     meta->configuration = configuration;
+    meta->has_tables = at[AT_TABLES] != 0;
     return ERROR_OK;
 }
 
@@ -61,7 +63,7 @@ bool raft_snapshot_meta_equal(const struct raft_snapshot_meta *a, const struct r
 {
     return a->index == b->index && a->term == b->term && a->chain == b->chain && a->system_hash == b->system_hash &&
            a->state_hash == b->state_hash && a->size == b->size && a->configuration_index == b->configuration_index &&
-           slice_equal(a->configuration, b->configuration);
+           a->has_tables == b->has_tables && slice_equal(a->configuration, b->configuration);
 }
 
 uint64_t raft_chunk_checksum(uint64_t offset, struct slice bytes)

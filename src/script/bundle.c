@@ -12,21 +12,26 @@
 
 #include <dirent.h>
 #include <errno.h>
+#include <fnmatch.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 
-#define FOLDERS_DEEP_MAX 8
+#define FOLDERS_DEEP_MAX 12
 #define MAIN_FILE        "fsm.lua"
+#define SHIPPED_MODULES  "app, failures, limiter, locks, queue, scheduler, workflows" /* in lua/moonclave */
+#define KEPT_SECRETS \
+    "would go into the log and into every backup: name secrets in api.secrets, or rename the file if it has none"
 
 /* The files read so far; the paths and contents are owned. */
 struct files {
     struct bundle_source *list;
     size_t count, capacity;
     size_t bytes;
-    size_t root_size; /* The length of the path of the app's folder, with its slash. */
+    size_t root_size;        /* The length of the path of the app's folder, with its slash. */
+    struct buffer *left_out; /* See bundle_read. */
 };
 
 /* ---- the folder ---- */
@@ -40,7 +45,25 @@ static bool is_lua(const char *name)
 /* Hidden files belong to editors and version control; spec/ and sim.lua are tests of the app. */
 static bool is_ignored(const char *name, int depth)
 {
+    if (strcmp(name, ".well-known") == 0) return false; /* for public/: RFC 8615 */
     return name[0] == '.' || (depth == 0 && (strcmp(name, "spec") == 0 || strcmp(name, "sim.lua") == 0));
+}
+
+/* Of what package managers install, the app needs only the rocks for Lua 5.4. Nodes have Moonclave's own modules. */
+static bool is_tooling(const char *relative)
+{
+    static const char *const folders[] = {"node_modules", "lua_modules/lib/luarocks", "lua_modules/share/lua/5.[!4]",
+                                          ROCKS_FOLDER "moonclave"};
+    for (size_t i = 0; i < sizeof folders / sizeof *folders; i++) {
+        if (fnmatch(folders[i], relative, 0) == 0) return true;
+    }
+    return false;
+}
+
+static void add_file(struct files *files, const char *path, struct slice contents) /* takes the contents */
+{
+    files->list = memory_grow(files->list, files->count, &files->capacity, sizeof *files->list);
+    files->list[files->count++] = (struct bundle_source){.path = memory_copy_text(path), .contents = contents};
 }
 
 static enum error_code read_file(const char *path, const char *relative, struct files *files, struct error *error)
@@ -52,12 +75,10 @@ static enum error_code read_file(const char *path, const char *relative, struct 
         buffer_deinit(&contents);
         if (!read) return error_set(error, ERROR_IO, "cannot read %s: %s", path, strerror(errno));
         return error_set(error, ERROR_TOO_LARGE,
-                         "%s: the app's Lua files are more than %d bytes. Keep large data in the state instead", path,
+                         "%s: the app's files are more than %d bytes. Keep large data and media elsewhere", path,
                          BUNDLE_BYTES_MAX);
     }
-    files->list = memory_grow(files->list, files->count, &files->capacity, sizeof *files->list);
-    files->list[files->count++] =
-        (struct bundle_source){.path = memory_copy_text(relative), .contents = buffer_slice(&contents)};
+    add_file(files, relative, buffer_slice(&contents));
     return ERROR_OK;
 }
 
@@ -67,8 +88,13 @@ static enum error_code read_path(const char *path, int depth, struct files *file
     struct stat info;
     if (stat(path, &info) != 0) return error_set(error, ERROR_IO, "cannot read %s: %s", path, strerror(errno));
     if (!S_ISDIR(info.st_mode)) {
-        bool wanted = depth == 0 || (S_ISREG(info.st_mode) && is_lua(path));
-        return wanted ? read_file(path, depth == 0 ? MAIN_FILE : path + files->root_size, files, error) : ERROR_OK;
+        const char *relative = depth == 0 ? MAIN_FILE : path + files->root_size;
+        if (strcmp(relative, "secrets.lua") == 0) return error_set(error, ERROR_SCRIPT, "%s " KEPT_SECRETS, path);
+        bool is_public = strncmp(relative, BUNDLE_PUBLIC, strlen(BUNDLE_PUBLIC)) == 0;
+        if (depth == 0 || (S_ISREG(info.st_mode) && (is_lua(path) || is_public)))
+            return read_file(path, relative, files, error);
+        if (files->left_out != NULL) buffer_append_format(files->left_out, "%s\n", relative);
+        return ERROR_OK;
     }
     if (depth > FOLDERS_DEEP_MAX)
         return error_set(error, ERROR_SCRIPT, "%s: more than %d levels of folders", path, FOLDERS_DEEP_MAX);
@@ -79,7 +105,7 @@ static enum error_code read_path(const char *path, int depth, struct files *file
         if (is_ignored(entry->d_name, depth)) continue;
         char inner[PATH_MAX + NAME_MAX + 2]; /* stat has refused a path above PATH_MAX */
         snprintf(inner, sizeof inner, "%s/%s", path, entry->d_name);
-        code = read_path(inner, depth + 1, files, error);
+        if (!is_tooling(inner + files->root_size)) code = read_path(inner, depth + 1, files, error);
     }
     closedir(folder);
     return code;
@@ -94,9 +120,40 @@ static void files_deinit(struct files *files)
     memory_free(files->list);
 }
 
+/* ---- the modules that ship with the program ---- */
+
+/* Adds the library's file for the name of a module, such as "moonclave.locks", unless it is there already. */
+static void add_shipped(struct files *files, struct slice name)
+{
+    static const char *const forms[] = {".lua", "/init.lua"};
+    for (size_t form = 0; form < 2; form++) {
+        char path[PATH_MAX], *file = path + strlen(ROCKS_FOLDER);
+        struct buffer contents = {0};
+        snprintf(path, sizeof path, ROCKS_FOLDER "%.*s%s", (int)name.size, (const char *)name.data, forms[form]);
+        for (size_t i = 0; i < name.size; i++) file[i] = file[i] == '.' ? '/' : file[i];
+        const char *part = file + strlen("moonclave/");
+        bool is_wanted = slice_is_listed(slice_of(part, strcspn(part, "./")), SHIPPED_MODULES);
+        for (size_t i = 0; i < files->count; i++) is_wanted &= strcmp(files->list[i].path, path) != 0;
+        if (is_wanted && library_read(file, &contents)) add_file(files, path, buffer_slice(&contents));
+    }
+}
+
+/* Adds the shipped modules whose names are in quotes in a text. */
+static void add_named(struct files *files, struct slice text)
+{
+    const size_t prefix = strlen("moonclave.");
+    for (size_t at = 1; at + prefix < text.size; at++) {
+        const uint8_t quote = text.data[at - 1], *name = text.data + at;
+        if ((quote != '"' && quote != '\'') || memcmp(name, "moonclave.", prefix) != 0) continue;
+        size_t size = prefix;
+        while (at + size < text.size && size < NAME_MAX && name[size] > quote) size++;
+        add_shipped(files, slice_of(name, size));
+    }
+}
+
 /* ---- an app's bytes ---- */
 
-enum error_code bundle_read(const char *path, struct buffer *out, struct error *error)
+enum error_code bundle_read(const char *path, struct buffer *out, struct buffer *left_out, struct error *error)
 {
     struct stat info;
     char single[PATH_MAX];
@@ -109,7 +166,7 @@ enum error_code bundle_read(const char *path, struct buffer *out, struct error *
         }
         path = single;
     }
-    struct files files = {.root_size = strlen(path) + 1};
+    struct files files = {.root_size = strlen(path) + 1, .left_out = left_out};
     enum error_code code = read_path(path, 0, &files, error);
     bool has_main = false;
     for (size_t i = 0; i < files.count; i++) has_main |= strcmp(files.list[i].path, MAIN_FILE) == 0;
@@ -125,14 +182,24 @@ static int compare_paths(const void *a, const void *b)
     return strcmp(((const struct bundle_source *)a)->path, ((const struct bundle_source *)b)->path);
 }
 
-void bundle_make(struct bundle_source *files, size_t count, struct buffer *out)
+void bundle_make(const struct bundle_source *sources, size_t count, struct buffer *out)
 {
-    if (count > 0) qsort(files, count, sizeof *files, compare_paths);
+    struct files all = {0};
+    for (size_t i = 0; i < count; i++) {
+        struct buffer contents = {0};
+        buffer_append_slice(&contents, sources[i].contents);
+        add_file(&all, sources[i].path, buffer_slice(&contents));
+    }
+    for (size_t i = 0; i < all.count; i++) {
+        if (is_lua(all.list[i].path)) add_named(&all, all.list[i].contents);
+    }
+    if (count > 0) qsort(all.list, all.count, sizeof *all.list, compare_paths);
     struct mp_map map = mp_map_begin(out);
     struct mp_map contents = mp_put_map(&map, "files");
-    for (size_t i = 0; i < count; i++) mp_write_string(mp_put(&contents, files[i].path), files[i].contents);
+    for (size_t i = 0; i < all.count; i++) mp_write_string(mp_put(&contents, all.list[i].path), all.list[i].contents);
     mp_put_u64(&map, "hash", hash_bytes(out->data + contents.at, out->size - contents.at));
     mp_put_u64(&map, "version", FORMAT_LEVEL);
+    files_deinit(&all);
 }
 
 enum error_code bundle_verify(struct slice bundle, struct error *error)

@@ -1,5 +1,5 @@
 /*
- * The bundle: all Lua files of an app and their hash, as INIT and DEPLOY carry them.
+ * The bundle: the Lua files of an app, its static files, and their hash, as INIT and DEPLOY carry them.
  *
  * Bytes: canonical msgpack map {"version": 1, "hash": u64, "files": {path: contents}}; paths relative, with '/',
  * sorted; hash = XXH3 of the encoded "files" map. A single .lua file is an app too: the file is its fsm.lua.
@@ -11,18 +11,22 @@
 #include "base/error.h"
 
 #define BUNDLE_BYTES_MAX (4 * 1024 * 1024)
+#define BUNDLE_PUBLIC    "public/"                    /* The folder of the static files. */
+#define ROCKS_FOLDER     "lua_modules/share/lua/5.4/" /* LuaRocks installs an app's libraries here. */
 
-/* Reads a folder (all its .lua files at any depth, except hidden files, spec/ and sim.lua) or a single file; `path` may
- * omit the file's .lua. A path that does not exist may name an app that is compiled in (library_app). NOT_FOUND, SCRIPT
- * (no fsm.lua), TOO_LARGE, IO, with the path and what to do. */
-enum error_code bundle_read(const char *path, struct buffer *out, struct error *error);
+/* Reads a folder (all its .lua files at any depth, and all of public/, except hidden files, tests and tools) or a
+ * single file; `path` may omit the file's .lua. A path that does not exist may name an app that is compiled in
+ * (library_app). NOT_FOUND, SCRIPT (no fsm.lua, or a secrets.lua), TOO_LARGE, IO, with the path and what to do.
+ * `left_out`, which may be null, gets a line for each file that is not Lua and not in public/. */
+enum error_code bundle_read(const char *path, struct buffer *out, struct buffer *left_out, struct error *error);
 
-/* Makes a bundle of files in memory; sorts the list. */
+/* Makes a bundle of files in memory. It adds, as rocks, the modules of this program that the files name. So all nodes
+ * run the same code for them, whatever their releases. */
 struct bundle_source {
     const char *path;
     struct slice contents;
 };
-void bundle_make(struct bundle_source *files, size_t count, struct buffer *out);
+void bundle_make(const struct bundle_source *sources, size_t count, struct buffer *out);
 
 /* Checks the format, the hash, and that fsm.lua exists. SCRIPT or VERSION, with the reason. */
 enum error_code bundle_verify(struct slice bundle, struct error *error);

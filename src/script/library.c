@@ -131,10 +131,10 @@ bool library_app(const char *path, struct buffer *out)
 
 bool library_find(lua_State *L, struct slice bundle, const char *name, struct slice *text)
 {
-    static const char *const endings[] = {".lua", "/init.lua"};
+    static const char *const forms[] = {"%s.lua", "%s/init.lua", ROCKS_FOLDER "%s.lua", ROCKS_FOLDER "%s/init.lua"};
     const char *path = luaL_gsub(L, name, ".", "/");
-    for (size_t i = 0; i < sizeof endings / sizeof *endings; i++) {
-        if (bundle_file(bundle, lua_pushfstring(L, "%s%s", path, endings[i]), text)) return true;
+    for (size_t i = 0; i < sizeof forms / sizeof *forms; i++) {
+        if (bundle_file(bundle, lua_pushfstring(L, forms[i], path), text)) return true;
         lua_pop(L, 1);
     }
     return false;
@@ -164,6 +164,23 @@ bool library_push(lua_State *L, const char *file)
 int library_chunk(lua_State *L)
 {
     return library_push(L, luaL_checkstring(L, 1));
+}
+
+static const char log_file[] = "moonclave/api/log.lua"; /* Its address is the function's key in the registry. */
+
+void library_open_log(lua_State *L)
+{
+    if (!library_push(L, log_file)) luaL_error(L, "%s was not found in Lua's path", log_file);
+    lua_call(L, 0, 1);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, log_file);
+}
+
+const char *library_log_text(lua_State *L)
+{
+    lua_rawgetp(L, LUA_REGISTRYINDEX, log_file);
+    lua_insert(L, 1);
+    lua_call(L, lua_gettop(L) - 1, 1);
+    return lua_tostring(L, 1);
 }
 
 const char *library_error_text(lua_State *L, lua_State *from)

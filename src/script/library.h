@@ -22,11 +22,16 @@ void library_open(struct lua_State *L);
 /* Opens Lua's base, string, table, math and utf8. With `global` it also sets their global names. */
 void library_open_pure(struct lua_State *L, bool global);
 
-/* Finds the module `name` of an app: "a.b" is a/b.lua or a/b/init.lua. Pushes its path. false: it does not exist. */
+/* Finds the module `name` of an app: "a.b" is a/b.lua or a/b/init.lua, in its folder or else among its rocks. Pushes
+ * its path. false: it does not exist. */
 bool library_find(struct lua_State *L, struct slice bundle, const char *name, struct slice *text);
 /* Pushes a file of this library, such as "moonclave/policy.lua", as a function. false: the file does not exist. */
 bool library_push(struct lua_State *L, const char *file);
 int library_chunk(struct lua_State *L); /* library_push as a Lua function: (file) -> function, or nothing */
+/* library_log_text replaces the whole stack by one line for the log, and returns it. It runs Lua, and may raise. Call
+ * library_open_log first, when the globals are set and the app is not loaded yet. */
+void library_open_log(struct lua_State *L);
+const char *library_log_text(struct lua_State *L);
 /* Takes the error from the top of `from`, and converts it with the function on top of L, which the text replaces. */
 const char *library_error_text(struct lua_State *L, struct lua_State *from);
 int library_traceback(struct lua_State *L); /* A message handler, which adds a traceback to the error's text. */

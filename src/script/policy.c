@@ -15,6 +15,7 @@
 #define MEMORY_MAX ((uint64_t)64 << 20)
 #define BLOCK_MAX  ((uint64_t)16 << 20)
 #define OWN_FILE   "policy.lua"
+#define DEFAULT    "moonclave.policy"
 
 struct policy_vm {
     struct budget budget; /* must be the first field, for budget_of */
@@ -23,6 +24,7 @@ struct policy_vm {
     struct buffer actions;     /* The actions for the last view. */
     int modules, load, decide; /* References in the registry. `load` and `decide` are from run.lua. */
     struct error problem;      /* Why the policy did not load. Its code is OK if it did. */
+    const char *chosen;        /* The module that stands in for the default policy, or null. */
     void (*log)(void *context, const char *text);
     void *log_context;
 };
@@ -37,12 +39,12 @@ static struct policy_vm *policy_vm_of(lua_State *L)
 static int base_log(lua_State *L)
 {
     const struct policy_vm *vm = policy_vm_of(L);
-    const char *text = value_join(L, sandbox_log_text);
+    const char *text = library_log_text(L);
     if (vm->log) vm->log(vm->log_context, text);
     return 0;
 }
 
-/* Finds the app's modules and the default policy. */
+/* Finds the app's modules and the policies of the library. */
 static int base_require(lua_State *L)
 {
     const struct policy_vm *vm = policy_vm_of(L);
@@ -70,19 +72,23 @@ static void run_library(lua_State *L, const char *file, int arguments, int resul
 /* A policy has the sandbox's globals, which run.lua adjusts. It is never frozen. */
 static int open_vm(lua_State *L)
 {
-    static const luaL_Reg own[] = {{"log", base_log}, {"require", base_require}, {NULL, NULL}};
+    static const luaL_Reg own[] = {{"log", base_log}, {"print", base_log}, {"require", base_require}, {NULL, NULL}};
     struct policy_vm *vm = policy_vm_of(L);
     sandbox_push_globals(L);
     luaL_setfuncs(L, own, 0);
     lua_rawseti(L, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS);
+    library_open_log(L);
     lua_pushcfunction(L, definition_of);
     run_library(L, "moonclave/policy/run.lua", 1, 2);
     vm->decide = luaL_ref(L, LUA_REGISTRYINDEX);
     vm->load = luaL_ref(L, LUA_REGISTRYINDEX);
     lua_newtable(L);
-    run_library(L, "moonclave/policy.lua", 0, 1);
-    lua_setfield(L, -2, "moonclave.policy");
+    lua_pushvalue(L, -1);
     vm->modules = luaL_ref(L, LUA_REGISTRYINDEX);
+    run_library(L, "moonclave/policy.lua", 0, 1);
+    lua_setfield(L, -2, DEFAULT);
+    run_library(L, "moonclave/policy/statefulset.lua", 0, 1);
+    lua_setfield(L, -2, DEFAULT ".statefulset");
     return 0;
 }
 
@@ -94,10 +100,10 @@ static int load_policy(lua_State *L)
     struct slice source = {0};
     lua_rawgeti(L, LUA_REGISTRYINDEX, vm->load);
     lua_rawgeti(L, LUA_REGISTRYINDEX, vm->modules);
-    lua_getfield(L, -1, "moonclave.policy");
+    lua_getfield(L, -1, vm->chosen != NULL ? vm->chosen : DEFAULT);
     lua_remove(L, -2);
     if (bundle_file(buffer_slice(&vm->bundle), OWN_FILE, &source))
-        sandbox_run_file(L, OWN_FILE, source);
+        sandbox_run_file(L, "policy", OWN_FILE, source);
     else
         lua_newtable(L);
     value_push_text(L, source);
@@ -164,6 +170,11 @@ void policy_vm_free(struct policy_vm *vm)
     buffer_deinit(&vm->bundle);
     buffer_deinit(&vm->actions);
     memory_free(vm);
+}
+
+void policy_vm_choose(struct policy_vm *vm, const char *module)
+{
+    vm->chosen = module;
 }
 
 enum error_code policy_vm_load(struct policy_vm *vm, struct slice bundle, struct error *error)

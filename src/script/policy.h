@@ -18,6 +18,10 @@ struct policy_vm;
 struct policy_vm *policy_vm_new(void (*log)(void *context, const char *text), void *log_context);
 void policy_vm_free(struct policy_vm *vm); /* null is allowed */
 
+/* From the next load on, this module of the library stands in for the default policy, such as
+ * "moonclave.policy.statefulset". The name is borrowed for the life of the VM. Null means the default. */
+void policy_vm_choose(struct policy_vm *vm, const char *module);
+
 /* Loads the policy of this bundle; the default policy if the bundle is empty or has no policy.lua. SCRIPT with file,
  * line and reason: every decision fails with this error until another bundle is loaded. */
 enum error_code policy_vm_load(struct policy_vm *vm, struct slice bundle, struct error *error);

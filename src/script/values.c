@@ -14,6 +14,7 @@
 #include <string.h>
 
 #define FEW_KEYS       16
+#define METHODS_MAX    256
 #define TABLE_HINT_MAX 4096 /* At most so many slots are reserved before the elements are read. */
 
 /* The path to the current element, for error texts. It is a list on the C stack, from the innermost step outwards. */
@@ -43,26 +44,6 @@ lua_Integer value_count_keys(lua_State *L, int index)
     lua_Integer count = 0;
     for (lua_pushnil(L); lua_next(L, index); lua_pop(L, 1)) count++;
     return count;
-}
-
-const char *value_join(lua_State *L, lua_CFunction to_text)
-{
-    luaL_Buffer text;
-    int count = lua_gettop(L);
-    luaL_buffinit(L, &text);
-    for (int i = 1; i <= count; i++) {
-        if (i > 1) luaL_addchar(&text, ' ');
-        if (to_text) {
-            lua_pushcfunction(L, to_text);
-            lua_pushvalue(L, i);
-            lua_call(L, 1, 1);
-        } else {
-            luaL_tolstring(L, i, NULL);
-        }
-        luaL_addvalue(&text);
-    }
-    luaL_pushresult(&text);
-    return lua_tostring(L, -1);
 }
 
 /* ---- null ---- */
@@ -167,21 +148,45 @@ static bool has_any_event(lua_State *L, int index, const char *const events[3])
     return false;
 }
 
+/* Is it a list whose class only gives it methods, like Penlight's List? Then its elements are all its data. Fields that
+ * begin with "_" are the class's own. A class of lists has `..`, which tells an empty list from an empty object. */
+static bool is_list_with_methods(lua_State *L, int index)
+{
+    static const char *const events[] = {"__newindex", "__pairs", "__len"};
+    index = lua_absindex(L, index);
+    const int top = lua_gettop(L), class = top + 2;
+    lua_Integer count = 0, last = 0;
+    bool is = lua_checkstack(L, 6) && !has_any_event(L, index, events) &&
+              luaL_getmetafield(L, index, "__concat") != LUA_TNIL &&
+              luaL_getmetafield(L, index, "__index") == LUA_TTABLE &&
+              luaL_getmetafield(L, class, "__index") == LUA_TNIL;
+    for (lua_pushnil(L); is && lua_next(L, class); lua_pop(L, 1)) {
+        is = ++count <= METHODS_MAX && lua_type(L, -2) == LUA_TSTRING &&
+             (lua_isfunction(L, -1) || lua_rawequal(L, -1, class) || *lua_tostring(L, -2) == '_');
+    }
+    for (count = 0, lua_pushnil(L); is && lua_next(L, index); lua_pop(L, 1), count++) {
+        is = lua_isinteger(L, -2) && lua_tointeger(L, -2) > 0;
+        if (is && lua_tointeger(L, -2) > last) last = lua_tointeger(L, -2);
+    }
+    lua_settop(L, top);
+    return is && last == count;
+}
+
 bool value_is_plain(lua_State *L, int index)
 {
     static const char *const events[] = {"__index", "__pairs", "__len"};
-    return !has_any_event(L, index, events);
+    return !has_any_event(L, index, events) || is_list_with_methods(L, index);
 }
 
-/* The only metatable that a stored table may lose is the tag of its JSON type. If a library's tag has metamethods
- * that are not listed here, their loss leads to an error, never to a wrong result. */
+/* A stored table may lose the class of a list, or the tag of its JSON type. If a library's tag has metamethods that are
+ * not listed here, their loss leads to an error, never to a wrong result. */
 bool value_is_storable(lua_State *L, int index)
 {
     static const char *const events[] = {"__newindex", "__eq", "__tostring"};
     if (!lua_getmetatable(L, index)) return true;
     lua_pop(L, 1);
     enum value_tag tag = value_tag_of(L, index);
-    if (tag == VALUE_UNTAGGED || tag == VALUE_METATABLE) return false;
+    if (tag == VALUE_UNTAGGED || tag == VALUE_METATABLE) return is_list_with_methods(L, index);
     return value_is_plain(L, index) && !has_any_event(L, index, events);
 }
 

@@ -58,9 +58,9 @@ void value_encode_with(lua_State *L, int index, struct buffer *out, const struct
 
 /* Pushes one step of a path for an error's text: ".name" or "[3]". */
 void value_push_step(lua_State *L, struct state_key key);
-/* Returns true for a table that has no metatable, or one that does not change how the table is read. */
+/* Returns true for a table that has no metatable, or one that does not change how its data is read. */
 bool value_is_plain(lua_State *L, int index);
-/* Returns true for a plain table that can lose its metatable unnoticed, as it does when it is stored in the state. */
+/* Returns true for a plain table that can lose its metatable and no data, as it does when it is stored in the state. */
 bool value_is_storable(lua_State *L, int index);
 
 /* A tag is a metatable whose field __jsontype says what a table is. The library dkjson uses the same field for objects
@@ -80,9 +80,6 @@ bool value_is_refusal(lua_State *L, int index);
 /* Pushes the app's own error at `index`, a table or a string, as clients get it: a copy of the table, with a code and a
  * message in any case. `message` is the default. */
 void value_push_refusal(lua_State *L, int index, const char *message);
-
-/* Pushes all values on the stack as one text with spaces between them, and returns it. `to_text`: null: Lua's own. */
-const char *value_join(lua_State *L, lua_CFunction to_text);
 
 void value_push_null(lua_State *L);
 bool value_is_null(lua_State *L, int index);

@@ -1,12 +1,16 @@
 /* See auth.h. */
 #include "server/auth.h"
 
+#include "base/msgpack/mp.h"
 #include "server/internal.h"
+#include "server/operations.h"
 
 #include <ctype.h>
 #include <strings.h>
 
-#define GRACE_MS 5000 /* how long running requests and other nodes may continue without a valid secret */
+#define GRACE_MS     5000 /* how long running requests and other nodes may continue without a valid secret */
+#define USER_EXPIRED "the user's credentials have expired: sign in again"
+#define PASS_HOST    "A proxy must pass on the client's Host with its port (nginx: proxy_set_header Host $http_host)"
 
 static const struct access full_access = {.role = ROLE_ADMIN}; /* if there is no secret */
 static const struct access anonymous = {.role = ROLE_ANYBODY};
@@ -100,6 +104,7 @@ bool auth_required(const struct server *server)
 /* The clock of this node may be wrong, and the replicated time may be ahead. */
 static bool has_expired(const struct server *server, const struct access *access)
 {
+    if (access->user_until_ms != 0) return access->user_until_ms <= host_wall_ms(server->host);
     return access->until_s != 0 && access->until_s < host_wall_ms(server->host) / 1000;
 }
 
@@ -110,14 +115,16 @@ static bool is_revoked(const struct server *server, const struct access *access)
 
 static void make_anonymous(const struct server *server, struct principal *principal)
 {
-    principal->access = anonymous;
+    /* The user's time stays, for the message of auth_still_valid. */
+    principal->access = (struct access){ROLE_ANYBODY, .user_until_ms = principal->access.user_until_ms};
     principal->credential = (struct credential){0};
     principal->invalid_since_ms = net_turn_ms(server->net);
 }
 
 bool auth_recheck(const struct server *server, struct principal *principal)
 {
-    if (has_expired(server, &principal->access) || is_revoked(server, &principal->access))
+    const struct access *access = &principal->access;
+    if (access->role > ROLE_ANYBODY && (has_expired(server, access) || is_revoked(server, access)))
         make_anonymous(server, principal);
     return principal->invalid_since_ms == 0;
 }
@@ -150,6 +157,7 @@ static enum error_code check(const struct server *server, const struct credentia
 enum error_code auth_still_valid(const struct server *server, const struct access *access, struct error *error)
 {
     if (access->role > ROLE_ANYBODY && !has_expired(server, access) && !is_revoked(server, access)) return ERROR_OK;
+    if (access->user_until_ms != 0) return error_set(error, ERROR_UNAUTHORIZED, USER_EXPIRED);
     return error_set(error, ERROR_UNAUTHORIZED, "this token is no longer valid: `moonclave token` makes a new one");
 }
 
@@ -245,54 +253,129 @@ static bool is_own_origin(struct slice origin, struct slice host)
     return slice_is_listed(scheme, "http:, https:") && between.size == 0 && same_text(origin, host);
 }
 
-const char *auth_origin(const struct server *server, const struct http_request *http)
+/* Is the host, with its port, that of a site in --http-origins? The pages of that site may do everything anyway. */
+static bool is_listed_host(const struct server *server, struct slice host)
 {
-    struct slice origin;
-    if (server->options.origin_count == 0) return NULL;
-    if (http_single_header(http, "origin", &origin, NULL) != ERROR_OK) return NULL;
     for (size_t i = 0; i < server->options.origin_count; i++) {
-        if (slice_equal(origin, slice_text(server->options.origins[i]))) return server->options.origins[i];
+        if (is_own_origin(slice_text(server->options.origins[i]), host)) return true;
     }
-    return NULL;
+    return false;
 }
 
-/* Refuses the requests of web pages of other sites, on a node without a secret. */
-static enum error_code check_page(const struct server *server, const struct http_request *http, struct error *error)
+/* A load balancer sends /healthz and /readyz under any name. They tell a page no more than that the node is there. */
+static enum error_code check_other_host(struct principal *principal, const struct http_request *http, struct slice host,
+                                        struct error *error)
 {
-    struct slice host, origin, site, mode;
+    const struct operation *asked =
+        operation_with_verb(operation_of_path(http->path, &(struct slice){0}), http->method);
+    principal->access = anonymous;
+    if (asked != NULL && asked->does == OPERATION_REPORT && asked->role == ROLE_ANYBODY) return ERROR_OK;
+    return error_set(error, ERROR_FORBIDDEN,
+                     "\"%.*s\" is not a name of this node: use its address, or start it with a --secret-file, "
+                     "--advertise NAME:PORT, or --http-origins with the site's URL. " PASS_HOST,
+                     (int)(host.size < 100 ? host.size : 100), host.data);
+}
+
+struct web_page auth_page(const struct server *server, const struct http_request *http)
+{
+    struct web_page page = {0};
+    struct slice origins;
+    char text[256];
+    if (http_single_header(http, "origin", &page.origin, NULL) != ERROR_OK || page.origin.size == 0 ||
+        !slice_to_text(page.origin, text, sizeof text))
+        return page;
+    for (size_t i = 0; i < server->options.origin_count; i++) page.by_node |= !strcmp(text, server->options.origins[i]);
+    struct slice cors = outline_cors(server->app.outline);
+    page.by_app = mp_map_get(cors, "origins", &origins) && (mp_is_true(origins, text) || mp_is_true(origins, "*")) &&
+                  operation_access(operation_of_path(http->path, &(struct slice){0})) == ACCESS_CLIENTS;
+    page.with_cookies = page.by_app && mp_is_true(cors, "credentials");
+    return page;
+}
+
+/* Refuses a request of another site's page if it has a cookie, or if the node has no secret. In an app with users it
+ * also refuses a POST, which needs no preflight: a form could sign the user in as somebody else. */
+static enum error_code check_page(const struct server *server, struct principal *principal,
+                                  const struct http_request *http, struct error *error)
+{
+    struct slice cookie, host, origin, site, mode;
+    bool is_open = !auth_required(server);
+    bool has_cookie = http_single_header(http, "cookie", &cookie, NULL) != ERROR_OK || cookie.size > 0;
+    bool is_form = outline_authenticates(server->app.outline) && slice_equal(http->method, slice_text("POST"));
+    if (!is_open && !has_cookie && !is_form) return ERROR_OK;
     if (http_single_header(http, "host", &host, error) != ERROR_OK ||
         http_single_header(http, "origin", &origin, error) != ERROR_OK ||
         http_single_header(http, "sec-fetch-site", &site, error) != ERROR_OK ||
         http_single_header(http, "sec-fetch-mode", &mode, error) != ERROR_OK)
         return error->code;
-    if (host.size > 0 && !is_own_host(server, host_of(host)))
-        return error_set(error, ERROR_FORBIDDEN,
-                         "\"%.*s\" is not a name of this node: use its address, or start it with "
-                         "--advertise NAME:PORT or a --secret-file",
-                         (int)(host.size < 100 ? host.size : 100), host.data);
+    if (is_open && host.size > 0 && !is_own_host(server, host_of(host)) && !is_listed_host(server, host))
+        return check_other_host(principal, http, host, error);
     bool link = slice_equal(mode, slice_text("navigate")) && slice_equal(http->method, slice_text("GET"));
-    bool foreign =
-        (origin.size > 0 && !is_own_origin(origin, host)) || (slice_is_listed(site, "cross-site, same-site") && !link);
-    if (!foreign || auth_origin(server, http) != NULL) return ERROR_OK;
+    bool own = is_own_origin(origin, host) || slice_is_word(site, "same-origin"); /* a proxy may change Host */
+    if ((origin.size == 0 || own) && (link || !slice_is_listed(site, "cross-site, same-site"))) return ERROR_OK;
+    const struct web_page page = auth_page(server, http);
+    if (page.by_node) return ERROR_OK;
+    principal->access = anonymous;
+    if (has_cookie && !page.with_cookies)
+        return error_set(error, ERROR_FORBIDDEN,
+                         "cross-site request refused, because it has a cookie: to allow that site, list it in "
+                         "api.cors with credentials = true. " PASS_HOST);
+    if (page.by_app) return ERROR_OK;
     return error_set(error, ERROR_FORBIDDEN,
-                     "cross-site request refused: start the node with --http-origins to "
-                     "allow that site");
+                     "cross-site request refused: list that site in api.cors, or start the node with "
+                     "--http-origins. " PASS_HOST);
 }
 
 /* ---- requests over HTTP ---- */
 
-enum error_code auth_identify_http(struct server *server, struct principal *principal, const struct http_request *http,
+/* Does the Authorization header have a token of the cluster, or its secret by mistake? No app may get either. */
+static bool is_ours(struct slice header)
+{
+    slice_split(&header, ' ');
+    return slice_is_listed(slice_split(&header, '.'), "mct1, mcs1");
+}
+
+bool auth_may_be_user(const struct server *server, const struct http_request *http)
+{
+    const struct server_app *app = &server->app;
+    bool authenticates = outline_authenticates(app->outline), has_credentials = false;
+    if (!authenticates && server->caught_up && !app->api_loading && !app->api_failed) return false;
+    for (const struct http_header *at = http->headers; at < http->headers + http->header_count; at++) {
+        bool is_authorization = slice_equal(at->name, slice_text("authorization"));
+        if (is_authorization && is_ours(at->value)) return false;
+        has_credentials |= is_authorization || slice_equal(at->name, slice_text("cookie"));
+    }
+    return authenticates || has_credentials;
+}
+
+enum error_code auth_identify_user(const struct server *server, struct principal *principal, struct blob *user,
                                    struct error *error)
 {
-    struct slice header;
+    struct access access = {.role = ROLE_USER, .user = slice_of(user->data, user->size)};
+    (void)mp_get_u64(access.user, "expires", &access.user_until_ms);
+    if (has_expired(server, &access)) return error_set(error, ERROR_UNAUTHORIZED, USER_EXPIRED);
+    blob_unref(principal->user);
+    principal->user = blob_ref(user);
+    principal->access = access;
+    return ERROR_OK;
+}
+
+enum error_code auth_identify_http(struct server *server, struct principal *principal, const struct http_request *http,
+                                   bool for_app, struct error *error)
+{
+    const struct outline *outline = server->app.outline;
+    struct slice header = {0};
+    principal->invalid_since_ms = 0;
     if (!auth_required(server)) {
-        principal->access = full_access;
-        return check_page(server, http, error);
+        bool is_guest =
+            outline_authenticates(outline) && auth_may_be_user(server, http) &&
+            (for_app || http_single_header(http, "authorization", &header, NULL) != ERROR_OK || header.size > 0);
+        principal->access = is_guest ? anonymous : full_access;
+        return check_page(server, principal, http, error);
     }
     principal->access = anonymous;
-    principal->invalid_since_ms = 0;
+    if (check_page(server, principal, http, error) != ERROR_OK) return error->code;
     if (http_single_header(http, "authorization", &header, error) != ERROR_OK) return error->code;
-    if (header.size == 0) {
+    if (header.size == 0 || (!is_ours(header) && (outline_authenticates(outline) || outline_is_public(outline)))) {
         principal->credential = (struct credential){0}; /* an earlier request may have had a token */
         return ERROR_OK;
     }

@@ -7,8 +7,11 @@
  * requests are refused. So the client knows that they were not done, and can send them again on a new connection. Long
  * requests, such as a stream of events, get no more data, and are closed.
  *
+ * An HTTP client without a token of the cluster is anonymous, until api.authenticate says that it is a user (users.h).
+ *
  * Without a secret, every client that reaches the port has full access, except web pages: a browser on this machine
- * would send whatever any site tells it to. Browsers give such requests headers that a page cannot change.
+ * would send whatever any site tells it to. Browsers give such requests headers that a page cannot change. A page
+ * that api.cors allows is anonymous. With or without a secret, another site's request with a cookie is refused.
  */
 #ifndef MOONCLAVE_SERVER_AUTH_H
 #define MOONCLAVE_SERVER_AUTH_H
@@ -33,7 +36,10 @@ struct principal {
     struct access access;
     struct credential credential; /* with which the client has authenticated; its identity is empty if none */
     uint64_t invalid_since_ms;    /* when the credential became invalid; 0: it is valid, or there is none */
-    bool local;                   /* the client uses the unix socket, and has full access */
+    struct blob *user;            /* a reference, from which access.user borrows; or null */
+    struct user_streams *streams; /* the count of its user's streams, of which it has stream_count; or null */
+    size_t stream_count;
+    bool local; /* the client uses the unix socket, and has full access */
 };
 
 enum error_code auth_open(struct server *server, struct error *error); /* reads the secret file and the certificate */
@@ -45,11 +51,24 @@ void auth_identify_stream(struct server *server, struct principal *principal, co
 /* Sets the identity from a token. UNAUTHORIZED: the token is not valid, and the client is anonymous now. */
 enum error_code auth_identify_token(struct server *server, struct principal *principal, struct slice token,
                                     struct error *error);
-/* Sets the identity from the headers. UNAUTHORIZED: the token is not valid. FORBIDDEN: another site's page asks. */
+/* Sets the identity from the headers. UNAUTHORIZED: the token is not valid. FORBIDDEN: another site's page asks.
+ * `for_app`: the request is for a command, a query or a route. */
 enum error_code auth_identify_http(struct server *server, struct principal *principal, const struct http_request *http,
+                                   bool for_app, struct error *error);
+/* Must api.authenticate identify the sender of this request? Also true if the request has credentials of its own,
+ * and this node cannot tell yet whether the app has that function. */
+bool auth_may_be_user(const struct server *server, const struct http_request *http);
+/* Makes the anonymous client this user, a msgpack map, and takes a reference. UNAUTHORIZED: the user has expired. */
+enum error_code auth_identify_user(const struct server *server, struct principal *principal, struct blob *user,
                                    struct error *error);
-/* Returns the request's origin if --http-origins lists it, or else null. */
-const char *auth_origin(const struct server *server, const struct http_request *http);
+/* The web page that has sent a request, and what a page of another origin may do. */
+struct web_page {
+    struct slice origin; /* empty: the request names none */
+    bool by_node;        /* --http-origins allows the page, for every path */
+    bool by_app;         /* api.cors allows it, which counts only for the app's paths */
+    bool with_cookies;   /* api.cors also allows its credentials */
+};
+struct web_page auth_page(const struct server *server, const struct http_request *http);
 
 /* Makes the client anonymous if its token has expired or was revoked. Call it before a client that was identified
  * earlier is served, or is sent more data. Returns false if the client has lost the identity that it had. */

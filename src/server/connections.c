@@ -18,6 +18,7 @@
 #include "base/msgpack/mp.h"
 #include "base/types/batch.h"
 #include "server/operations.h"
+#include "server/users.h"
 
 #include <assert.h>
 
@@ -148,6 +149,9 @@ void connection_deinit(struct connection *connection)
     connection->stream = NULL;
     pending_cancel_all(server, &connection->pending);
     net_cancel_deferred(server->net, &connection->deferred);
+    users_end_streams(&connection->principal);
+    blob_unref(connection->principal.user);
+    connection->principal.user = NULL;
     LIST_REMOVE(connection, link);
     server->metrics.clients--;
 }
@@ -169,6 +173,7 @@ void connection_ended(void *context)
 {
     struct connection *connection = context;
     connection->ended = true;
+    pending_client_ended(connection->server, &connection->pending);
     events_wake(connection->server); /* the client's polls for events wait no longer */
     connection->type->events.received(connection);
 }
@@ -215,6 +220,19 @@ static enum error_code check_role(const struct connection *connection, enum role
     const struct access *access = &connection->principal.access;
     if (access->role >= needed) return ERROR_OK;
     audit(connection, EVENT_DENIED, access->name, asked);
+    if (access->role == ROLE_USER)
+        return error_set(error, ERROR_FORBIDDEN,
+                         "this is not open to users: api.access opens a command or query with \"user\", and api.public "
+                         "opens the routes");
+    if (needed == ROLE_INTERNAL)
+        return error_set(error, ERROR_FORBIDDEN,
+                         "api.access makes this internal: only the app's timers, tasks and handlers may call it");
+    if (access->role == ROLE_ANYBODY && !auth_required(connection->server))
+        return error_set(error, ERROR_UNAUTHORIZED,
+                         "this needs a signed-in user or a token of the cluster. This node has no secret, so "
+                         "`Authorization: Bearer mct1.admin.dev` counts as one");
+    if (needed == ROLE_USER)
+        return error_set(error, ERROR_UNAUTHORIZED, "this needs a signed-in user, or a token of the cluster");
     if (access->role == ROLE_ANYBODY)
         return error_set(error, ERROR_UNAUTHORIZED, "this needs a token with the role %s: `moonclave token` makes one",
                          role_name(needed));
@@ -238,6 +256,10 @@ enum error_code connection_admit(struct connection *connection, const struct ope
                          "this node has not caught up since its start, and cannot tell yet "
                          "what a token allows: try again, or use the cluster's secret");
     bool acts = needed >= ROLE_OPERATE && (operation == NULL || operation->does != OPERATION_BACKUP_READ);
+    if (acts && operation != NULL && (operation->does == OPERATION_LOG || operation->does == OPERATION_ARCHIVED)) {
+        acts = !connection->archives; /* These are repeated all the time, so only the first one is recorded. */
+        connection->archives = true;
+    }
     if (acts && auth_required(server)) audit(connection, EVENT_AUDIT, access->name, asked);
     if (connection->principal.local) return ERROR_OK;
     if (audience == ACCESS_LOCAL)
@@ -253,12 +275,9 @@ enum error_code connection_admit(struct connection *connection, const struct ope
                                  : limit_way_out(LIMIT_CONNECTIONS));
 }
 
-enum error_code connection_may_name(const struct connection *connection, struct slice name, struct error *error)
+enum error_code connections_know_roles(const struct server *server, struct error *error)
 {
-    const struct server_app *app = &connection->server->app;
-    if (connection->principal.access.role >= ROLE_ADMIN) return ERROR_OK; /* no app can require a higher role */
-    /* A batch can call any name, so it needs the highest role. */
-    if (slice_equal(name, slice_text(BATCH_NAME))) return check_role(connection, ROLE_ADMIN, name, error);
+    const struct server_app *app = &server->app;
     if (app->api_loading || app->load_due)
         return error_set(error, ERROR_UNAVAILABLE,
                          "api.lua is loading, so the roles that it requires are not known yet: try again");
@@ -266,7 +285,21 @@ enum error_code connection_may_name(const struct connection *connection, struct 
         return error_set(error, ERROR_SCRIPT,
                          "api.lua does not load on this node, so the roles that it requires are "
                          "not known: see the node's log");
-    return check_role(connection, outline_access(app->outline, name), name, error);
+    return ERROR_OK;
+}
+
+/* An admin can replace the app, and so need not wait for its roles: the last ones that are known apply. */
+enum error_code connection_may_name(const struct connection *connection, struct slice name, struct error *error)
+{
+    const struct outline *outline = connection->server->app.outline;
+    enum role role = connection->principal.access.role;
+    enum role needed = outline_access(outline, name, role == ROLE_USER);
+    /* An ad hoc statement can read all rows, as a backup does. A batch can call any name. */
+    if (slice_equal(name, slice_text(SELECT_NAME))) needed = ROLE_OPERATE;
+    if (slice_equal(name, slice_text(BATCH_NAME)))
+        needed = outline_access_max(outline) > ROLE_ADMIN ? ROLE_INTERNAL : ROLE_ADMIN;
+    if (role < ROLE_ADMIN && connections_know_roles(connection->server, error) != ERROR_OK) return error->code;
+    return check_role(connection, needed, name, error);
 }
 
 enum error_code connection_may_call(const struct connection *connection, const struct request *request,
@@ -281,7 +314,9 @@ enum error_code connection_may_call(const struct connection *connection, const s
     /* A command that runs other commands must be told which of them its client may not call. Only the Redis port
      * does that. */
     enum role highest = outline_access_max(connection->server->app.outline);
-    if (access->role >= highest || !fsm_dispatches(connection->server->fsm, name)) return ERROR_OK;
+    bool is_user = access->role == ROLE_USER;
+    if ((access->role >= highest && !is_user) || !fsm_dispatches(connection->server->fsm, name)) return ERROR_OK;
+    if (is_user) return check_role(connection, ROLE_WRITE, name, error);
     audit(connection, EVENT_DENIED, access->name, name);
     return error_set(error, ERROR_FORBIDDEN,
                      "%.*s can run other commands, so it needs the highest role in api.access, "

@@ -33,6 +33,7 @@ struct connection {
     struct deferred *after_machine; /* is deferred when the machine is no longer busy; null: nothing waits for that */
     bool ended;                     /* the client sends no more */
     bool asked;                     /* a request of the client has been checked, so its role is known */
+    bool archives;                  /* the client has made a request of an archiver */
     bool reserved; /* the connection is beyond clients_max, so only operators' short requests are served */
 };
 
@@ -60,6 +61,8 @@ void connections_recheck(struct server *server, bool secrets_changed);
  * UNAUTHORIZED, FORBIDDEN; OVERLOADED: there are too many clients; UNAVAILABLE: the node has not caught up. */
 enum error_code connection_admit(struct connection *connection, const struct operation *operation, enum role needed,
                                  struct slice asked, struct error *error);
+/* UNAVAILABLE: api.lua is loading. SCRIPT: api.lua does not load. */
+enum error_code connections_know_roles(const struct server *server, struct error *error);
 /* Checks that api.access lets the client call the command or query of this name.
  * UNAUTHORIZED, FORBIDDEN; UNAVAILABLE: api.lua is loading; SCRIPT: api.lua does not load. */
 enum error_code connection_may_name(const struct connection *connection, struct slice name, struct error *error);
@@ -83,6 +86,10 @@ void rpc_accept(struct server *server, struct net_stream *stream, bool local);
  * the one that the client has. With how->streams, the connection must be an HTTP connection. */
 void live_begin(struct connection *connection, uint64_t id, const struct request *query,
                 const struct live_options *how);
+/* Answers an HTTP request with one stream for all live queries in `list`, a msgpack array of {"query", "arguments",
+ * "after"}. `options` has their consistency and timeout. BAD_REQUEST; OVERLOADED: the user has too many. */
+enum error_code live_begin_many(struct web_connection *connection, const struct request *options, struct slice list,
+                                struct error *error);
 /* Appends `before`, the value as JSON, and the empty line that ends a server-sent event. */
 void live_write_json(struct buffer *out, const char *before, struct slice value);
 bool live_is_stream(const struct http_request *http); /* does it ask for a live query as a stream? */

@@ -62,6 +62,7 @@ struct server {
     uint64_t started_ms;
     bool waits_for_machine; /* a connection may have `after_machine` */
     bool caught_up;         /* the node has once applied all that was committed, so it knows roles and revoked names */
+    bool leaving;           /* a stop is announced or has begun: clients are to go elsewhere */
     bool stopping, closed;
 
     struct server_app app;
@@ -70,6 +71,7 @@ struct server {
     struct events events;
     struct budget budget;
     struct redis *redis; /* null: there is no Redis port */
+    struct users *users; /* null: no app has had api.authenticate */
     struct server_metrics metrics;
 
     struct {
@@ -86,8 +88,8 @@ struct server {
         struct log_gate full;
     } connections;
     struct live_event {
-        struct buffer reply, text;
-        struct slice value; /* within `reply`: a large value, which follows `text`; empty: `text` is the whole event */
+        struct buffer reply, text; /* `text` follows the line with the id; empty: the result has not changed */
+        struct slice value; /* within `reply`: a large value, which follows `text`; empty: `text` ends the event */
         char tag[LIVE_TAG_MAX];
     } live_event; /* the last reply to a live query's stream, and the server-sent event that was made of it */
 

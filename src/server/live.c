@@ -6,6 +6,9 @@
  * A stream asks for the next result only when the last one has been sent. So a client that does not read holds one
  * result in memory, and then gets the newest. All clients share one copy of a large result (answers.c).
  *
+ * A stream may carry many queries (POST /v1/live). The id of each event then begins with its query's position and a
+ * slash. An error that concerns one query ends only that query.
+ *
  * EventSource reconnects when a stream ends, but gives up for good at any status other than 200. So a transient problem
  * is reported in a comment.
  */
@@ -15,12 +18,13 @@
 #include "server/http/connection.h"
 #include "server/operations.h"
 #include "server/options.h"
+#include "server/users.h"
 
-#define COMMENT_MS  50000 /* many proxies close a stream that is quiet for a minute */
-#define WITHHELD_MS 50    /* between checks whether api.lua is loaded */
-#define FAILURES_MAX \
-    3 /* after this many failures in a row the stream ends, so that the client can try another node \
-       */
+#define COMMENT_MS   15000 /* proxies close a stream that is quiet, some after 30 seconds */
+#define MANY_MAX     1000  /* queries in one stream */
+#define WITHHELD_MS  50    /* between checks whether api.lua is loaded */
+#define QUERY_BYTES  16384 /* each time a query has this many bytes, it counts once more against user_streams_max */
+#define FAILURES_MAX 3     /* this many failures in a row end the stream, and the client tries another node */
 
 struct live_query {
     struct connection *connection;
@@ -28,21 +32,26 @@ struct live_query {
     struct request query; /* the bytes of its body follow this struct */
     struct live_options how;
     struct deferred deferred;
+    struct live_query *next;       /* of the same stream */
     uint64_t asked_ms, request_id; /* request_id 0: no request is pending */
     unsigned failures;
     char withheld[LIVE_TAG_MAX]; /* the tag of a result that must wait until the app's roles are known; or empty */
-    bool begun;                  /* the head of the stream is written */
-    bool waits;                  /* the host has not answered yet */
+    bool begun;                  /* it has had its first answer, or the node was not ready for that */
+    bool waits;                  /* the host has not answered yet, or the query has ended */
+    bool ends_stream;            /* `deferred` closes the connection: an answer must not cancel requests */
 };
 
 static void answered(const struct pending *pending, const struct reply *reply);
 
+/* Frees the query and those that follow it. */
 static void live_free(void *context)
 {
-    struct live_query *live = context;
-    net_cancel_deferred(live->connection->server->net, &live->deferred);
-    budget_add_live(live->connection, -(int64_t)live->query.body.size);
-    memory_free(live);
+    for (struct live_query *live = context, *next; live != NULL; live = next) {
+        next = live->next;
+        net_cancel_deferred(live->connection->server->net, &live->deferred);
+        budget_add_live(live->connection, -(int64_t)live->query.body.size);
+        memory_free(live);
+    }
 }
 
 /* A long poll always has a pending request, which frees it when the connection ends. A stream is freed as the source of
@@ -63,14 +72,24 @@ static void submit(void *context)
     struct live_query *live = context;
     struct server *server = live->connection->server;
     struct request request = live->query;
+    if (live->ends_stream) {
+        connection_finish(live->connection);
+        return;
+    }
     /* The first result of a stream, and the first after a failure, are sent without waiting for a change. */
     uint64_t stream_ms = live->begun && live->failures == 0 ? COMMENT_MS : 0;
+    uint64_t wait_ms = live->how.streams ? stream_ms : live->how.wait_ms;
+    uint64_t until_ms = live->connection->principal.access.user_until_ms; /* the wait ends with the user's time */
+    uint64_t now_ms = until_ms != 0 ? host_wall_ms(server->host) : 0;
+    if (until_ms != 0 && until_ms < now_ms + wait_ms) wait_ms = until_ms > now_ms ? until_ms - now_ms + 1 : 0;
+    if (live->connection->principal.streams != NULL && wait_ms > server->settings->user_stream_ms)
+        wait_ms = server->settings->user_stream_ms;
     buffer_clear(&server->scratch);
     buffer_append_slice(&server->scratch, request.body);
     if (live->withheld[0] != 0) /* the answer will be dropped: the request only serves as a timer */
         live_body_end(&server->scratch, slice_text(live->withheld), WITHHELD_MS);
     else
-        live_body_end(&server->scratch, slice_text(live->how.after), live->how.streams ? stream_ms : live->how.wait_ms);
+        live_body_end(&server->scratch, slice_text(live->how.after), wait_ms);
     request.kind = REQUEST_LIVE;
     request.body = buffer_slice(&server->scratch);
     live->waits = true;
@@ -83,13 +102,14 @@ static void submit(void *context)
 
 static void wanted(void *context)
 {
-    struct live_query *live = context;
-    if (!live->waits) net_defer(live->connection->server->net, &live->deferred);
+    for (struct live_query *live = context; live != NULL; live = live->next) {
+        if (!live->waits) net_defer(live->connection->server->net, &live->deferred);
+    }
 }
 
 static void begin_stream(struct live_query *live)
 {
-    if (!live->begun) web_begin_events(web_of(live));
+    if (!web_of(live)->endless) web_begin_events(web_of(live));
     live->begun = true;
 }
 
@@ -115,18 +135,24 @@ static void make_event(struct live_event *event, struct slice reply)
     buffer_clear(&event->text);
     event->value = (struct slice){0};
     bool failed = mp_map_get(reply, "error", &value);
-    if (!failed && !mp_map_get(reply, "result", &value)) {
-        buffer_append_text(&event->text, ":\n\n");
-        return;
-    }
+    if (!failed && !mp_map_get(reply, "result", &value)) return;
     bool refused = json_has_too_many_floats(value);
-    buffer_append_format(&event->text, "id: %s\n%sdata: ", event->tag, failed || refused ? "event: failed\n" : "");
+    buffer_append_format(&event->text, "%sdata: ", failed || refused ? "event: failed\n" : "");
     if (refused)
         buffer_append_text(&event->text, "{\"code\":\"internal\",\"message\":\"" JSON_FLOATS_TEXT "\"}\n\n");
     else if (value.size >= HOST_LARGE_RESULT_BYTES)
         event->value = value;
     else
         live_write_json(&event->text, "", value);
+}
+
+static void write_id(const struct live_query *live, const char *tag)
+{
+    struct buffer *out = net_stream_output(live->connection->stream);
+    buffer_append_text(out, "id: ");
+    if (live->how.position > 0) buffer_append_format(out, "%u/", (unsigned)live->how.position - 1);
+    buffer_append_text(out, tag);
+    buffer_append_byte(out, '\n');
 }
 
 /* All streams of a query get the same reply in a row, so its text is made once. */
@@ -137,7 +163,8 @@ static void stream_result(struct live_query *live, struct slice reply)
     if (!slice_equal(reply, buffer_slice(&event->reply))) make_event(event, reply);
     memcpy(live->how.after, event->tag, sizeof event->tag);
     live->failures = 0;
-    web_write(web_of(live), buffer_slice(&event->text), false);
+    if (event->text.size > 0) write_id(live, event->tag);
+    web_write(web_of(live), event->text.size > 0 ? buffer_slice(&event->text) : slice_text(":\n\n"), false);
     if (event->value.size == 0) return;
     struct net_shared *json = answers_share(server, ANSWER_JSON, event->value);
     if (json != NULL) net_stream_send_shared(live->connection->stream, json);
@@ -152,9 +179,13 @@ static void stream_failure(struct live_query *live, const struct reply *reply)
     struct net_stream *stream = live->connection->stream;
     bool waited = (reply->code == ERROR_UNAVAILABLE || reply->code == ERROR_TIMEOUT) && !server->stopping &&
                   net_turn_ms(server->net) > live->asked_ms;
+    bool alone = live->how.position > 0 && !is_transient(reply->code) && reply->code != ERROR_UNAUTHORIZED;
+    if (alone) write_id(live, "");
     live_write_json(net_stream_output(stream), is_transient(reply->code) ? ": " : "event: failed\ndata: ", reply->body);
     net_stream_want_drained(stream);
-    if (!waited || ++live->failures == FAILURES_MAX) connection_finish(live->connection);
+    live->waits = alone;
+    live->ends_stream = !alone && (!waited || ++live->failures == FAILURES_MAX);
+    if (live->ends_stream) net_defer(server->net, &live->deferred);
 }
 
 bool live_is_stream(const struct http_request *http)
@@ -184,20 +215,106 @@ void web_refuse(struct web_connection *connection, const struct http_request *ht
 
 /* ---- streams and long polls ---- */
 
-void live_begin(struct connection *connection, uint64_t id, const struct request *query, const struct live_options *how)
+/* A query for a stream is added to that stream. */
+static struct live_query *live_new(struct connection *connection, uint64_t id, const struct request *query,
+                                   const struct live_options *how)
 {
     struct live_query *live = memory_alloc(sizeof *live + query->body.size);
     *live = (struct live_query){connection, id, *query, *how, .deferred = {.run = submit, .context = live}};
     live->query.body.data = memcpy(live + 1, query->body.data, query->body.size);
     budget_add_live(connection, (int64_t)query->body.size);
-    if (how->streams) web_of(live)->source = (struct web_source){wanted, live_free, live};
+    if (!how->streams) return live;
+    live->next = web_of(live)->source.context;
+    web_of(live)->source = (struct web_source){wanted, live_free, live};
+    return live;
+}
+
+void live_begin(struct connection *connection, uint64_t id, const struct request *query, const struct live_options *how)
+{
+    struct live_query *live = live_new(connection, id, query, how);
     if (how->streams && !host_ready(connection->server->host)) begin_stream(live);
     submit(live);
 }
 
+/* The refusal has its own status, so that an EventSource does not try again. */
+void web_begin_live(struct web_connection *connection, const struct request *query, const struct live_options *how)
+{
+    struct error error;
+    connection->live = true;
+    size_t count = 1 + query->body.size / QUERY_BYTES;
+    if (users_add_streams(connection->base.server, &connection->base.principal, count, &error) == ERROR_OK)
+        live_begin(&connection->base, 0, query, how);
+    else
+        web_fail(connection, error.code, error.text);
+}
+
+void web_relay_live(struct web_connection *connection, const struct http_request *http, struct slice query)
+{
+    struct live_options how = {.streams = true, .relayed = true};
+    struct slice after;
+    struct error error;
+    if (http_single_header(http, "last-event-id", &after, &error) == ERROR_OK &&
+        options_set_live(&how, after, 0, &error) == ERROR_OK)
+        web_begin_live(connection, &(struct request){.kind = REQUEST_QUERY, .body = query}, &how);
+    else
+        web_fail(connection, error.code, error.text);
+}
+
+/* Reads one element of the list of live_begin_many, and writes its query to `body`. */
+static enum error_code read_one(struct slice item, struct buffer *body, struct live_options *how, struct error *error)
+{
+    struct slice name, value, after = {0};
+    if (!mp_get_string(item, "query", &name) || name.size > NAME_MAX_BYTES ||
+        (mp_map_get(item, "after", &value) && !mp_get_string(item, "after", &after)))
+        return error_set(
+            error, ERROR_BAD_REQUEST,
+            "a live query is an object with a string `query`, and perhaps `arguments` and a string `after`");
+    buffer_clear(body);
+    mp_write_array(body, 2);
+    mp_write_string(body, name);
+    if (mp_map_get(item, "arguments", &value))
+        mp_write_raw(body, value);
+    else
+        mp_write_array(body, 0);
+    if (options_check_names(item, "query, arguments, after", error) != ERROR_OK) return error->code;
+    return options_set_live(how, after, 0, error);
+}
+
+enum error_code live_begin_many(struct web_connection *connection, const struct request *options, struct slice list,
+                                struct error *error)
+{
+    struct connection *base = &connection->base;
+    struct mp_reader reader = mp_reader_of(list);
+    struct buffer body = {0};
+    struct slice item;
+    uint32_t count;
+    if (!mp_read_array(&reader, &count) || count == 0 || count > MANY_MAX)
+        return error_set(error, ERROR_BAD_REQUEST, "the body is a JSON array of 1 to %d live queries", MANY_MAX);
+    enum error_code code = users_add_streams(base->server, &base->principal, count + list.size / QUERY_BYTES, error);
+    for (struct mp_reader all = reader; code == ERROR_OK && mp_skip(&all, &item);)
+        code = read_one(item, &body, &(struct live_options){0}, error);
+    for (uint32_t position = 1; code == ERROR_OK && mp_skip(&reader, &item); position++) {
+        struct live_options how = {.streams = true, .position = position};
+        struct request query = *options;
+        struct error refusal;
+        (void)read_one(item, &body, &how, error);
+        call_add_user(&body, base->principal.access.user);
+        query.body = buffer_slice(&body);
+        struct live_query *live = live_new(base, 0, &query, &how);
+        if (!connection->endless) web_begin_events(connection);
+        if (connection_may_call(base, &query, &refusal) == ERROR_OK)
+            submit(live);
+        else
+            stream_failure(live, server_error(base->server, refusal.code, refusal.text));
+    }
+    connection->live = code == ERROR_OK;
+    buffer_deinit(&body);
+    return code;
+}
+
 static void pass_on(struct live_query *live, const struct reply *reply)
 {
-    if (live->how.streams && (live->begun || reply->code == ERROR_OK || is_transient(reply->code))) {
+    if (live->how.streams && (web_of(live)->endless || reply->code == ERROR_OK || is_transient(reply->code))) {
         begin_stream(live);
         if (reply->code == ERROR_OK)
             stream_result(live, reply->body);
@@ -219,7 +336,31 @@ static bool withhold(struct live_query *live, struct slice reply, bool loading)
     live->how.wait_ms = 0; /* a long poll has had its wait */
     if (!live->how.streams) add_pending(live);
     if (!loading || !mp_get_text(reply, "tag", live->withheld, sizeof live->withheld)) live->withheld[0] = 0;
-    wanted(live);
+    net_defer(live->connection->server->net, &live->deferred);
+    return true;
+}
+
+static enum error_code check_rights(struct live_query *live, struct error *error)
+{
+    if (live->how.relayed) return web_still_valid(web_of(live), error);
+    enum error_code code = auth_still_valid(live->connection->server, &live->connection->principal.access, error);
+    return code == ERROR_OK ? connection_may_call(live->connection, &live->query, error) : code;
+}
+
+/* Users and the clients of routes do not get the text and traceback of a query that has failed. Writes the reply
+ * without them to `out`, or returns false if the client may have it as it is. */
+static bool hide_failure(const struct live_query *live, struct slice reply, struct buffer *out)
+{
+    enum role role = live->connection->principal.access.role;
+    struct slice failure, value;
+    if (role >= (live->how.relayed ? ROLE_OPERATE : ROLE_READ) || !mp_map_get(reply, "error", &failure) ||
+        !mp_get_string(failure, "code", &value) || !slice_equal(value, slice_text(error_name(ERROR_COMMAND_FAILED))))
+        return false;
+    struct mp_map map = mp_map_begin(out);
+    mp_put_boolean(&map, "changed", true);
+    mp_write_raw(mp_put(&map, "error"), web_hide_failure(web_of(live), failure)->body);
+    if (mp_map_get(reply, "index", &value)) mp_write_raw(mp_put(&map, "index"), value);
+    if (mp_map_get(reply, "tag", &value)) mp_write_raw(mp_put(&map, "tag"), value);
     return true;
 }
 
@@ -229,8 +370,14 @@ static void answered(const struct pending *pending, const struct reply *reply)
     struct error error;
     live->waits = false;
     live->request_id = 0;
-    enum error_code code = auth_still_valid(live->connection->server, &live->connection->principal.access, &error);
-    if (code == ERROR_OK) code = connection_may_call(live->connection, &live->query, &error);
+    enum error_code code = check_rights(live, &error);
     if (reply->code == ERROR_OK && withhold(live, reply->body, code == ERROR_UNAVAILABLE)) return;
-    pass_on(live, code == ERROR_OK ? reply : server_error(live->connection->server, code, error.text));
+    struct buffer hidden = {0};
+    if (code != ERROR_OK)
+        pass_on(live, server_error(live->connection->server, code, error.text));
+    else if (reply->code == ERROR_OK && hide_failure(live, reply->body, &hidden))
+        pass_on(live, &(struct reply){ERROR_OK, buffer_slice(&hidden)});
+    else
+        pass_on(live, reply);
+    buffer_deinit(&hidden);
 }

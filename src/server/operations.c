@@ -2,13 +2,20 @@
 #include "server/operations.h"
 
 #include "base/msgpack/mp.h"
+#include "script/library.h"
 #include "server/internal.h"
+
+#include <limits.h>
+#include <stdlib.h>
+
+#define SECRET_BYTES_MAX 65536
 
 /* Rows with the same path are next to each other; "admin/" and "/v1/admin/" accept every action (guide/http.md). */
 static const struct operation operations[] = {
     {ROLE_WRITE, "command/", "POST", "/v1/command/", .kind = REQUEST_COMMAND},
+    {ROLE_OPERATE, "query/$sql", "POST", "/v1/sql", .kind = REQUEST_QUERY},
     {ROLE_READ, "query/", "GET, HEAD, POST", "/v1/query/", .kind = REQUEST_QUERY},
-    {ROLE_READ, "live/", NULL, NULL, .kind = REQUEST_LIVE},
+    {ROLE_READ, "live/", "POST", "/v1/live", .kind = REQUEST_LIVE},
     {ROLE_WRITE, "session/open", "POST", "/v1/sessions", .kind = REQUEST_SESSION, .session = SESSION_OPEN},
     {ROLE_WRITE, "session/renew", "POST", "/v1/sessions/", .kind = REQUEST_SESSION, .session = SESSION_RENEW},
     {ROLE_WRITE, "session/close", "DELETE", "/v1/sessions/", .kind = REQUEST_SESSION, .session = SESSION_CLOSE},
@@ -25,17 +32,23 @@ static const struct operation operations[] = {
     {ROLE_ADMIN, "admin/revoke", "POST", "/v1/admin/revoke", .kind = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/rewind", "POST", "/v1/admin/rewind", .kind = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/skip", "POST", "/v1/admin/skip", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/tables", "POST", "/v1/admin/tables", .kind = REQUEST_ADMIN},
     {ROLE_OPERATE, "admin/", "POST", "/v1/admin/", .kind = REQUEST_ADMIN},
     {ROLE_READ, "status", "GET, HEAD", "/v1/status", .does = OPERATION_REPORT, .report = REPORT_STATUS},
     {ROLE_READ, "health", "GET, HEAD", "/v1/health", .does = OPERATION_REPORT, .report = REPORT_HEALTH},
     {ROLE_READ, "app", "GET, HEAD", "/v1/app", .does = OPERATION_REPORT, .report = REPORT_APP},
+    {ROLE_READ, "app/stats", "GET, HEAD", "/v1/app/stats", .does = OPERATION_REPORT, .report = REPORT_STATS},
     {ROLE_OPERATE, "log/commands", NULL, NULL, .does = OPERATION_REPORT, .report = REPORT_LAST_COMMANDS},
     {ROLE_READ, "events", "GET", "/v1/events", .does = OPERATION_EVENTS},
-    {ROLE_READ, NULL, "GET, HEAD", "/v1/overview", .does = OPERATION_OVERVIEW},
-    {ROLE_OPERATE, NULL, "POST", "/v1/state", .does = OPERATION_STATE},
+    {ROLE_READ, "cluster/overview", "GET, HEAD", "/v1/overview", .does = OPERATION_OVERVIEW},
+    {ROLE_OPERATE, "state/page", "POST", "/v1/state", .does = OPERATION_STATE},
+    {ROLE_ADMIN, "state/import", NULL, NULL, .does = OPERATION_IMPORT, .kind = REQUEST_COMMAND},
     {ROLE_OPERATE, "backup/open", "GET", "/v1/backup", .does = OPERATION_BACKUP},
     {ROLE_OPERATE, "backup/read", NULL, NULL, .does = OPERATION_BACKUP_READ},
     {ROLE_OPERATE, "backup/history", NULL, NULL, .does = OPERATION_HISTORY},
+    {ROLE_OPERATE, "backup/log", NULL, NULL, .does = OPERATION_LOG},
+    {ROLE_OPERATE, "backup/archived", NULL, NULL, .does = OPERATION_ARCHIVED},
+    {ROLE_ADMIN, "secret/", NULL, NULL, .does = OPERATION_SECRET},
     {ROLE_ADMIN, "console/eval", NULL, NULL, .does = OPERATION_EVAL},
     {ROLE_ADMIN, "console/cancel", NULL, NULL, .does = OPERATION_CANCEL},
     {ROLE_READ, NULL, "GET, HEAD", "/v1/openapi.json", .does = OPERATION_OPENAPI},
@@ -43,6 +56,7 @@ static const struct operation operations[] = {
     {ROLE_ANYBODY, "cluster/expect", NULL, NULL, .does = OPERATION_EXPECT},
     {ROLE_ANYBODY, NULL, "GET, HEAD", "/healthz", .does = OPERATION_REPORT, .report = REPORT_ALIVE},
     {ROLE_ANYBODY, NULL, "GET, HEAD", "/readyz", .does = OPERATION_REPORT, .report = REPORT_READY},
+    {ROLE_ANYBODY, NULL, "GET, HEAD", "/readyz/voter", .does = OPERATION_REPORT, .report = REPORT_READY_VOTER},
     {ROLE_READ, NULL, "GET, HEAD", "/metrics", .does = OPERATION_REPORT, .report = REPORT_METRICS},
 };
 #define OPERATIONS (sizeof operations / sizeof *operations)
@@ -122,10 +136,11 @@ static bool write_flag(const char *name, bool value, struct buffer *out)
     return value;
 }
 
-static bool is_ready(const struct server *server)
+bool server_ready(const struct server *server)
 {
     bool takes_tokens = server->caught_up || !auth_required(server);
-    return server->app.api_tried && takes_tokens && !server->stopping && host_ready(server->host);
+    bool has_api = server->app.api_tried && (!server->app.api_failed || server->settings->api_workers == 0);
+    return has_api && takes_tokens && !server->leaving && host_ready(server->host);
 }
 
 bool operation_write_report(struct server *server, enum operation_report report, struct buffer *out)
@@ -134,23 +149,50 @@ bool operation_write_report(struct server *server, enum operation_report report,
     switch (report) {
     case REPORT_STATUS: return ports->status(ports->context, out);
     case REPORT_HEALTH: return ports->health(ports->context, out);
+    case REPORT_STATS: return ports->stats(ports->context, out);
     case REPORT_METRICS: return ports->metrics(ports->context, out);
     case REPORT_LAST_COMMANDS: return ports->last_commands(ports->context, out);
     case REPORT_ALIVE: return write_flag("healthy", true, out);
-    case REPORT_READY: return write_flag("ready", is_ready(server), out);
+    case REPORT_READY: return write_flag("ready", server_ready(server), out);
+    case REPORT_READY_VOTER: return write_flag("ready", server_ready(server) && host_votes(server->host), out);
     case REPORT_MEMBERS: host_members(server->host, out); break;
     case REPORT_CONFIG: host_config(server->host, out); break;
     case REPORT_APP:
-        if (server->about.size == 0) fsm_about(server->fsm, buffer_slice(&server->app.bundle), &server->about);
+        if (server->about.size == 0)
+            fsm_about(server->fsm, buffer_slice(&server->app.bundle), outline_report(server->app.outline),
+                      &server->about);
         buffer_append_slice(out, buffer_slice(&server->about));
         break;
     }
     return true;
 }
 
+/* A worker chooses the name. So it must not lead out of the folder, or to a variable that workers do not get. */
+bool operation_read_secret(const struct server *server, struct slice name, struct buffer *out)
+{
+    const char *folder = server->options.app_secrets;
+    buffer_clear(out);
+    char text[65], path[PATH_MAX];
+    if (!slice_to_text(name, text, sizeof text) || text[strspn(text, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_")] != 0 ||
+        strstr(text, "MOONCLAVE_") == text || strcmp(text, "CREDENTIALS_DIRECTORY") == 0)
+        return false;
+    if (getenv(text) != NULL) buffer_append_text(out, getenv(text));
+    if (out->size > 0 || folder == NULL) return out->size > 0;
+    snprintf(path, sizeof path, "%s/%s", folder, text);
+    if (!library_read_path(path, SECRET_BYTES_MAX, out) || out->size > SECRET_BYTES_MAX) return false;
+    if (out->size > 0 && out->data[out->size - 1] == '\n') out->size--; /* editors and `echo` add it */
+    return out->size > 0;
+}
+
 bool operation_write_for_script(struct server *server, struct slice method, struct buffer *out)
 {
-    const struct operation *operation = operation_of_method(method, &(struct slice){0});
+    struct slice name;
+    const struct operation *operation = operation_of_method(method, &name);
+    if (operation != NULL && operation->does == OPERATION_SECRET) {
+        bool found = operation_read_secret(server, name, &server->scratch);
+        found ? mp_write_string(out, buffer_slice(&server->scratch)) : mp_write_boolean(out, false);
+        return true;
+    }
     if (operation == NULL || operation->does != OPERATION_REPORT || operation->role > ROLE_READ) return false;
     operation_write_report(server, operation->report, out);
     return true;

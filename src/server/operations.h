@@ -14,10 +14,14 @@ enum operation_does {
     OPERATION_BACKUP,      /* opens a backup */
     OPERATION_HISTORY,     /* opens the node's history, which is read like a backup */
     OPERATION_BACKUP_READ, /* reads the next bytes of a backup or of the history */
+    OPERATION_LOG,         /* reads committed entries, for an archive */
+    OPERATION_ARCHIVED,    /* notes how far the archive has come */
     OPERATION_OVERVIEW,    /* the data of the node's web page */
     OPERATION_STATE,       /* one page of a table of the state */
+    OPERATION_IMPORT,      /* a command that writes to the state without the app */
     OPERATION_EVENTS,      /* subscribes to the node's events */
     OPERATION_OPENAPI,     /* describes the app's routes */
+    OPERATION_SECRET,      /* says whether the node has one of the app's secrets */
     OPERATION_EVAL,        /* runs Lua on the node */
     OPERATION_CANCEL,      /* ends the Lua that OPERATION_EVAL has started */
     OPERATION_AUTH,        /* identifies the client by a token */
@@ -30,9 +34,11 @@ enum operation_report {
     REPORT_STATUS,
     REPORT_HEALTH,
     REPORT_APP,
+    REPORT_STATS,
     REPORT_LAST_COMMANDS,
     REPORT_ALIVE,
     REPORT_READY,
+    REPORT_READY_VOTER,
     REPORT_METRICS,
 };
 
@@ -68,7 +74,14 @@ enum metrics_route metrics_route_of(enum request_kind kind);
 
 /* Appends the report: one msgpack value, or text for the metrics. Returns false if HTTP is to answer 503. */
 bool operation_write_report(struct server *server, enum operation_report report, struct buffer *out);
-/* Appends the report of this RPC method for a script. Returns false unless it is a report for the role read. */
+/* Fills `out` with one of api.secrets, from the environment or --app-secrets. False: it is missing or empty. */
+bool operation_read_secret(const struct server *server, struct slice name, struct buffer *out);
+/* Appends the report of this RPC method for a script. Returns false unless it is a report for the role read, or
+ * secret/NAME: a script gets the value of that secret, or false. */
 bool operation_write_for_script(struct server *server, struct slice method, struct buffer *out);
+
+/* Appends one page of a table of the state (browse.c). `asked` is a msgpack map, or empty. BAD_REQUEST, NOT_FOUND,
+ * UNAVAILABLE. */
+enum error_code browse_state(struct server *server, struct slice asked, struct buffer *out, struct error *error);
 
 #endif

@@ -67,7 +67,7 @@ static enum error_code read_common(struct slice options, bool in_url, struct req
     return ERROR_OK;
 }
 
-static enum error_code set_live(struct live_options *live, struct slice after, double seconds, struct error *error)
+enum error_code options_set_live(struct live_options *live, struct slice after, double seconds, struct error *error)
 {
     const char *wrong = live_tag_read(after, &(struct live_tag){0});
     if (!(seconds >= 0 && seconds * 1000 <= LIVE_WAIT_MS_MAX))
@@ -161,13 +161,13 @@ enum error_code options_take_live(const struct http_request *http, struct buffer
     if (mp_get_string(all, "live", &value) && value.size == 0) {
         live->streams = !slice_equal(http->method, slice_text("HEAD"));
         code = http_single_header(http, "last-event-id", &after, error);
-        if (code == ERROR_OK) code = set_live(live, after, 0, error);
+        if (code == ERROR_OK) code = options_set_live(live, after, 0, error);
         remove_arguments(arguments, "live");
     } else if (mp_get_string(all, "wait", &value)) {
         bool tagged = mp_get_string(all, "after", &after) && after.size > 0 &&
                       live_tag_read(after, &(struct live_tag){0}) == NULL;
         if (!tagged && duration_of(value) < 0) return code;
-        code = set_live(live, after, duration_of(value), error);
+        code = options_set_live(live, after, duration_of(value), error);
         remove_arguments(arguments, "wait, after");
     }
     return code;
@@ -198,7 +198,7 @@ static enum error_code read_live(struct slice options, struct live_options *live
     struct slice value, after = {0};
     if (mp_map_get(options, "after", &value) && value.data[0] != NIL && !mp_get_string(options, "after", &after))
         return error_set(error, ERROR_BAD_REQUEST, "after is the tag of the last answer, a string");
-    return set_live(live, after, mp_map_get(options, "wait", &value) ? number_of(value, false) : WAIT_S, error);
+    return options_set_live(live, after, mp_map_get(options, "wait", &value) ? number_of(value, false) : WAIT_S, error);
 }
 
 enum error_code options_read_params(struct slice params, struct slice *arguments, struct request *request,

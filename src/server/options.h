@@ -19,11 +19,15 @@ enum error_code options_read_headers(const struct http_request *http, struct req
 
 /* The options of a live query. Initially zero. */
 struct live_options {
-    bool asked;   /* the query is live */
-    bool streams; /* its results are sent as server-sent events */
+    bool asked;        /* the query is live */
+    bool streams;      /* its results are sent as server-sent events */
+    bool relayed;      /* a handler has chosen the query, so api.access does not apply */
+    uint32_t position; /* among the queries of its stream, from 1; 0: it is the only one */
     uint32_t wait_ms;
     char after[LIVE_TAG_MAX]; /* the tag of the result that the client has */
 };
+/* Sets the tag of the result that the client has, which may be empty, and the wait. */
+enum error_code options_set_live(struct live_options *live, struct slice after, double seconds, struct error *error);
 /* Takes `live`, or `wait` and `after`, out of what options_read_query has left. An app may have arguments of these
  * names: `live` with a value, `wait` without a unit and `after` without `wait` stay. */
 enum error_code options_take_live(const struct http_request *http, struct buffer *arguments, struct live_options *live,

@@ -11,6 +11,7 @@ struct pending_slot {
     struct pending_list *list;     /* null: the slot is free */
     LIST_ENTRY(pending_slot) link; /* in that list, or among the free slots */
     uint64_t request_id;           /* the upper half is odd, so the id is never 0 */
+    uint64_t asked;                /* see pending_delegate; 0: none */
 };
 
 static void add_slot(struct server *server)
@@ -36,11 +37,27 @@ uint64_t pending_add(struct server *server, struct pending_list *list, struct pe
     return slot->request_id;
 }
 
-void pending_submit(struct server *server, struct pending_list *list, struct pending pending,
-                    const struct request *request)
+void pending_pass(struct server *server, uint64_t request_id, const struct request *request)
+{
+    const bool ended = server->pending.slots[(uint32_t)request_id]->list->ended;
+    host_submit(server->host, request_id, request);
+    if (ended) host_client_ended(server->host, request_id);
+}
+
+uint64_t pending_submit(struct server *server, struct pending_list *list, struct pending pending,
+                        const struct request *request)
 {
     pending.bytes = request->body.size;
-    host_submit(server->host, pending_add(server, list, pending), request);
+    const uint64_t request_id = pending_add(server, list, pending);
+    pending_pass(server, request_id, request);
+    return request_id;
+}
+
+void pending_delegate(struct server *server, uint64_t request_id, uint64_t asked)
+{
+    struct pending_slot *slot = server->pending.slots[(uint32_t)request_id];
+    slot->asked = asked;
+    if (slot->list->ended) host_client_ended(server->host, asked);
 }
 
 const struct pending *pending_find(const struct server *server, uint64_t request_id)
@@ -74,10 +91,18 @@ void pending_cancel_all(struct server *server, struct pending_list *list)
 {
     while (!LIST_EMPTY(&list->slots)) {
         uint64_t request_id = LIST_FIRST(&list->slots)->request_id;
+        host_client_ended(server->host, LIST_FIRST(&list->slots)->asked);
         const struct pending pending = pending_remove(server, request_id);
         if (pending.cancel != NULL) pending.cancel(pending.owner);
         host_cancel(server->host, request_id);
     }
+}
+
+void pending_client_ended(struct server *server, struct pending_list *list)
+{
+    list->ended = true;
+    for (const struct pending_slot *slot = LIST_FIRST(&list->slots); slot != NULL; slot = LIST_NEXT(slot, link))
+        host_client_ended(server->host, slot->asked != 0 ? slot->asked : slot->request_id);
 }
 
 const struct reply *server_error(struct server *server, enum error_code code, const char *message)

@@ -23,13 +23,19 @@ struct pending_list {
     LIST_HEAD(, pending_slot) slots;
     uint32_t count;
     size_t bytes; /* of those that pending_submit has added */
+    bool ended;   /* pending_client_ended was called */
 };
 
 /* Returns the id of the new request, which is never 0. */
 uint64_t pending_add(struct server *server, struct pending_list *list, struct pending pending);
-/* Adds a request and submits it to the host, which answers in a later call. */
-void pending_submit(struct server *server, struct pending_list *list, struct pending pending,
-                    const struct request *request);
+/* Submits a request that was added to the host, which answers in a later call. */
+void pending_pass(struct server *server, uint64_t request_id, const struct request *request);
+/* Adds a request and passes it. Returns its id. */
+uint64_t pending_submit(struct server *server, struct pending_list *list, struct pending pending,
+                        const struct request *request);
+/* Notes that a handler has submitted the request `asked` for a waiting one. If the client of that one ends or leaves,
+ * the host is told about `asked`. */
+void pending_delegate(struct server *server, uint64_t request_id, uint64_t asked);
 /* Returns null if the request no longer waits. The pointer is valid until the next request is added. */
 const struct pending *pending_find(const struct server *server, uint64_t request_id);
 /* Removes the request and calls its `reply`. Does nothing if the request no longer waits. */
@@ -38,6 +44,8 @@ void pending_reply(struct server *server, uint64_t request_id, const struct repl
 struct pending pending_remove(struct server *server, uint64_t request_id);
 /* Removes all requests of the list, also from the host, and calls their `cancel`. */
 void pending_cancel_all(struct server *server, struct pending_list *list);
+/* Tells the host that the client of these requests sends no more (host_client_ended). */
+void pending_client_ended(struct server *server, struct pending_list *list);
 
 /* Returns a reply with this error, which is valid until the next call. `message` may be null. */
 const struct reply *server_error(struct server *server, enum error_code code, const char *message);

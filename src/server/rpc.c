@@ -8,10 +8,15 @@
  *   session/close    params [{"session": n}]
  *   live/NAME        a live query (base/types/request.h); its options also have "after": a tag, and "wait": seconds
  *   backup/open      opens a backup of this node's state, one per connection: {"bytes", "checksum", "index"}
+ *                    The argument {"tables": false} leaves out the rows of SQL tables
  *   backup/history   opens the node's history instead: {"index", "last", "meta", "size", "state_hash"}
  *   backup/read      the next bytes of either; the empty string at the end
+ *   backup/log       params [{"from": index}]: a string of committed entries (raft/entry.h); it may be empty
+ *   backup/archived  params [{"index", "age_ms"}]: how far the archive has come; {"committed": index, "leads"}
+ *   state/import     a command whose arguments are those of script/fsm/import.c
  *   auth             params [token]: for clients without TLS, where the node has a secret
  *   cluster/expect   params [cluster id]: later requests are refused unless this node belongs to that cluster
+ *   secret/NAME      true if this node has that one of api.secrets, or else false. No client gets a value
  *   console/eval     params [text]: runs Lua on this node, over its unix socket only (script/console/console.h)
  *   console/cancel   ends that Lua
  *
@@ -23,6 +28,7 @@
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "base/types/import.h"
 #include "protocol/wire/rpc.h"
 #include "script/console/console.h"
 #include "server/connections.h"
@@ -150,7 +156,10 @@ static enum error_code submit(struct rpc_client *client, uint64_t id, const stru
     if (code == ERROR_OK) code = options_read_params(params, &arguments, &request, &how, error);
     if (code != ERROR_OK) return code;
     buffer_clear(body);
-    if (request.kind != REQUEST_SESSION) {
+    if (operation != NULL && operation->does == OPERATION_IMPORT) {
+        buffer_append_text(body, IMPORT_HEAD);
+        mp_write_raw(body, arguments);
+    } else if (request.kind != REQUEST_SESSION) {
         mp_write_array(body, 2);
         mp_write_string(body, name);
         mp_write_raw(body, arguments);
@@ -182,13 +191,36 @@ static bool read_one_string(struct slice params, struct slice *string)
     return mp_read_array(&reader, &count) && count == 1 && mp_read_string(&reader, string);
 }
 
-static enum error_code report(struct rpc_client *client, uint64_t id, const struct operation *operation)
+static enum error_code report(struct rpc_client *client, uint64_t id, const struct operation *operation,
+                              struct slice name)
 {
     struct buffer out = {0};
-    operation_write_report(client->base.server, operation->report, &out);
+    if (operation->does == OPERATION_SECRET)
+        mp_write_boolean(&out, operation_read_secret(client->base.server, name, &client->base.server->scratch));
+    else
+        operation_write_report(client->base.server, operation->report, &out);
     send_reply(client, id, &(struct reply){ERROR_OK, buffer_slice(&out)});
     buffer_deinit(&out);
     return ERROR_OK;
+}
+
+static enum error_code overview(struct rpc_client *client, uint64_t id)
+{
+    struct server *server = client->base.server;
+    const struct pending pending = {answered, client, id, NULL, net_now_us(), .route = METRICS_NODE};
+    server->ports.overview(server->ports.context, pending_add(server, &client->base.pending, pending));
+    return ERROR_OK;
+}
+
+static enum error_code browse(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
+{
+    struct buffer out = {0};
+    struct slice asked;
+    enum error_code code = options_read_params(params, &asked, &(struct request){0}, NULL, error);
+    if (code == ERROR_OK) code = browse_state(client->base.server, asked, &out, error);
+    if (code == ERROR_OK) send_reply(client, id, &(struct reply){ERROR_OK, buffer_slice(&out)});
+    buffer_deinit(&out);
+    return code;
 }
 
 static void backup_answered(void *context, const struct reply *reply)
@@ -210,14 +242,38 @@ static enum error_code call_backup(struct rpc_client *client, uint64_t id, const
         return error_set(error, ERROR_BAD_REQUEST, "no backup is open on this connection: call backup/open first");
     enum error_code code = options_read_params(params, &arguments, &options, NULL, error);
     if (code != ERROR_OK) return code;
+    uint64_t first = 0;
+    if (operation->does == OPERATION_LOG && (!mp_get_u64(arguments, "from", &first) || first == 0))
+        return error_set(error, ERROR_BAD_REQUEST, "params are [{\"from\": the index of an entry}]");
     client->backup_id = id;
     if (!opens) {
         ports->backup_next(client->backup);
         return ERROR_OK;
     }
+    options.body = arguments;
     ports->backup_end(client->backup);
-    client->backup = ports->backup_begin(ports->context, history ? NULL : &options, backup_answered, client, error);
+    client->backup =
+        first > 0 ? ports->backup_log(ports->context, first, backup_answered, client)
+                  : ports->backup_begin(ports->context, history ? NULL : &options, backup_answered, client, error);
     return client->backup != NULL ? ERROR_OK : error->code;
+}
+
+/* A report without an index only asks. */
+static enum error_code note_archived(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
+{
+    const struct server *server = client->base.server;
+    struct slice report;
+    struct buffer out = {0};
+    uint64_t index, age_ms;
+    if (options_read_params(params, &report, &(struct request){0}, NULL, error) != ERROR_OK) return error->code;
+    if (!mp_get_u64(report, "age_ms", &age_ms)) age_ms = UINT64_MAX;
+    if (mp_get_u64(report, "index", &index)) server->ports.backup_archived(server->ports.context, index, age_ms);
+    struct mp_map map = mp_map_begin(&out);
+    mp_put_u64(&map, "committed", host_committed(server->host));
+    mp_put_boolean(&map, "leads", host_is_leader(server->host));
+    send_reply(client, id, &(struct reply){ERROR_OK, buffer_slice(&out)});
+    buffer_deinit(&out);
+    return ERROR_OK;
 }
 
 static enum error_code authenticate(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
@@ -306,7 +362,7 @@ static bool is_wrong_cluster(const struct rpc_client *client, const struct opera
     uint64_t own = host_cluster(client->base.server->host);
     enum operation_does does = operation != NULL ? operation->does : OPERATION_SUBMIT;
     if (own == client->cluster || does == OPERATION_AUTH || does == OPERATION_EXPECT) return false;
-    return own != 0 || does == OPERATION_SUBMIT || does == OPERATION_BACKUP;
+    return own != 0 || does == OPERATION_SUBMIT || does == OPERATION_IMPORT || does == OPERATION_BACKUP;
 }
 
 /* The field `cluster` tells this error from others with the same code. */
@@ -343,10 +399,15 @@ static enum error_code serve(struct rpc_client *client, uint64_t id, const struc
     enum error_code code = connection_admit(&client->base, operation, needed, message->method, error);
     if (code != ERROR_OK) return code;
     switch (operation != NULL ? operation->does : OPERATION_SUBMIT) {
-    case OPERATION_REPORT: return report(client, id, operation);
+    case OPERATION_SECRET:
+    case OPERATION_REPORT: return report(client, id, operation, name);
     case OPERATION_BACKUP:
     case OPERATION_HISTORY:
+    case OPERATION_LOG:
     case OPERATION_BACKUP_READ: return call_backup(client, id, operation, params, error);
+    case OPERATION_OVERVIEW: return overview(client, id);
+    case OPERATION_ARCHIVED: return note_archived(client, id, params, error);
+    case OPERATION_STATE: return browse(client, id, params, error);
     case OPERATION_EVENTS: return subscribers_poll(&client->base, id, params, error);
     case OPERATION_EVAL: return eval(client, id, params, error);
     case OPERATION_CANCEL:

@@ -4,6 +4,7 @@
 #include "base/memory.h"
 #include "server/http/connection.h"
 #include "server/redis/redis.h"
+#include "server/users.h"
 
 #define SPARE_FILES  128 /* descriptors for the store, the other nodes, operators and the loop */
 #define AUTH_TICK_MS 1000
@@ -41,7 +42,9 @@ void server_set_api(struct server *server, const struct server_api *api)
 
 static void auth_tick(uv_timer_t *timer)
 {
-    connections_recheck(timer->data, auth_reload(timer->data));
+    struct server *server = timer->data;
+    connections_recheck(server, auth_reload(server));
+    users_forget(server, net_turn_ms(server->net));
 }
 
 enum error_code server_start(struct server *server, struct host *host, struct error *error)
@@ -77,9 +80,14 @@ void server_turn(struct server *server, uint64_t leader_commit)
     if (server->caught_up) connections_recheck(server, false);
 }
 
+void server_leave(struct server *server)
+{
+    server->leaving = true;
+}
+
 void server_stop(struct server *server)
 {
-    server->stopping = true;
+    server->leaving = server->stopping = true;
 }
 
 void server_close(struct server *server)
@@ -100,6 +108,7 @@ void server_free(struct server *server)
     tls_certificate_free(server->auth.certificate);
     for (size_t i = 0; i < server->events.ring_size; i++) buffer_deinit(&server->events.ring[i].data);
     memory_free(server->events.ring);
+    users_close(server);
     outline_free(server->app.outline);
     buffer_deinit(&server->app.bundle);
     buffer_deinit(&server->app.config);
@@ -175,6 +184,13 @@ void server_api_loaded(struct server *server, struct outline *outline)
 {
     outline_free(server->app.outline);
     server->app.outline = outline;
+    server->app.outlines++;
+    users_forget(server, UINT64_MAX);
+    if (outline_authenticates(outline) && server->users == NULL) {
+        users_open(server);
+        uv_timer_start(&server->auth_timer, auth_tick, AUTH_TICK_MS, AUTH_TICK_MS);
+    }
+    buffer_clear(&server->about);
     buffer_clear(&server->openapi);
     end_loading(server, false);
 }

@@ -32,10 +32,12 @@ struct server_options {
     const char *id;                         /* of the node */
     const char *address, *advertise, *http; /* HOST:PORT, or null: the names that a Host header may have */
     const char *secret_file;                /* null: every client has full access */
+    const char *app_secrets;                /* the folder with the files of api.secrets, or null */
     const char *tls_cert, *tls_key;         /* null: the HTTP and Redis ports do not use TLS */
     const char *const *origins;             /* of the web pages that may send requests */
     size_t origin_count;
-    bool redis; /* the node has a Redis port */
+    bool redis;    /* the node has a Redis port */
+    bool app_only; /* for the test kit, which has no server_ports: HTTP serves only what belongs to the app */
 };
 
 /* Receives {"bytes", "checksum", "index"} when a backup is ready, and then a string with the next bytes for each
@@ -49,15 +51,21 @@ struct server_ports {
     /* Each of these appends a report: one msgpack value, or text for the metrics. False makes HTTP answer 503. */
     bool (*status)(void *context, struct buffer *out);
     bool (*health)(void *context, struct buffer *out);
+    bool (*stats)(void *context, struct buffer *out);
     bool (*metrics)(void *context, struct buffer *out);
     bool (*last_commands)(void *context, struct buffer *out);
-    /* Answers GET /v1/overview later. */
-    void (*overview)(void *context, struct web_connection *connection);
+    /* Answers a request for the overview later, with pending_reply. */
+    void (*overview)(void *context, uint64_t request_id);
 
     /* Begins a backup with the consistency and timeout of `options`, or the node's history if `options` is null.
      * Returns null, with OVERLOADED, if too many backups are open. */
     struct backup *(*backup_begin)(void *context, const struct request *options, backup_answer *answer,
                                    void *answer_context, struct error *error);
+    /* Begins to read committed entries from this index on. The only answer is a string with some of them, which is
+     * empty if there are none yet; or NOT_FOUND, if the log no longer has the first. */
+    struct backup *(*backup_log)(void *context, uint64_t first, backup_answer *answer, void *answer_context);
+    /* Notes that the archive has the entries up to `index`, and was complete `age_ms` ago (UINT64_MAX: not known). */
+    void (*backup_archived)(void *context, uint64_t index, uint64_t age_ms);
     bool (*backup_is_busy)(const struct backup *backup); /* an answer is still to come; accepts null */
     void (*backup_next)(struct backup *backup);          /* must not be called while the backup is busy */
     void (*backup_end)(struct backup *backup);           /* frees the backup; accepts null */
@@ -75,8 +83,10 @@ struct server_ports {
 struct server_api {
     void *context;
     /* Takes a request for a route of api.lua, or any request that must wait until api.lua is loaded. A route must have
-     * at least `literals` fixed segments to match. */
-    void (*serve)(void *context, struct web_connection *connection, const struct http_request *http, size_t literals);
+     * at least `literals` fixed segments to match. With `authenticates`, api.authenticate runs instead, and
+     * web_authenticated gets its answer. */
+    void (*serve)(void *context, struct web_connection *connection, const struct http_request *http, size_t literals,
+                  bool authenticates);
     bool (*takes_events)(void *context);              /* api.on_event can be given an event now */
     void (*event)(void *context, struct slice event); /* one msgpack value */
     size_t (*held_bytes)(void *context);              /* of the requests that wait for their handlers */
@@ -94,6 +104,10 @@ enum error_code server_start(struct server *server, struct host *host, struct er
 void server_turn(struct server *server, uint64_t leader_commit);
 /* Lets consoles continue that have waited for a long call of the machine, unless that is still busy. */
 void server_machine_idle(struct server *server);
+/* Returns whether this node should get requests: the answer of /readyz. */
+bool server_ready(const struct server *server);
+/* From now on, the server is not ready, and closes each HTTP connection after its answer. It still serves. */
+void server_leave(struct server *server);
 /* From now on, the server refuses new connections, and closes each HTTP connection after its answer. */
 void server_stop(struct server *server);
 /* Closes all connections and cancels their requests. The host must still exist. */
@@ -126,6 +140,7 @@ size_t server_memory_free(const struct server *server);
 struct server_app {
     struct buffer bundle, config;
     struct outline *outline; /* the routes and roles of the last api.lua that has loaded; null: there is none */
+    uint64_t outlines;       /* how often `outline` was replaced */
     bool load_due;           /* the bundle is new, and the node has not begun to load its scripts */
     bool loaded;             /* the node has had an app at least once */
     bool api_loading;        /* the routes and roles of the bundle's api.lua are not known yet */

@@ -57,6 +57,15 @@ struct sim_extension {
     bool (*is_diverged_snapshot)(const struct sim *sim, uint64_t state_hash);
     bool (*is_repaired)(struct sim_node *node);
 
+    /* The SQL tables. The first five only check, so they are called in all runs: with the changes of an entry, after a
+     * job, after every call of a host, before a SELECT that must see the rows up to `applied`, and at the end. */
+    void (*rows_changed)(struct sim_node *node, raft_index index, struct slice changes);
+    void (*rows_written)(struct sim_node *node, const struct tables_job *job, const struct tables_report *report);
+    void (*rows_offered)(struct sim_node *node);
+    void (*rows_selected)(struct sim_node *node, raft_index applied);
+    void (*rows_end)(struct sim *sim);
+    bool (*rows_are_lost)(struct sim *sim); /* Have faults destroyed every copy of some rows? */
+
     /* The parts of faults/admin_requests.c for ACTION_RESTORE. */
     void (*restore_write)(const struct sim *sim, const struct sim_admin_request *admin, struct buffer *out);
     void (*restore_judge)(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply);

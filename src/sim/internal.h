@@ -29,10 +29,13 @@ struct sim {
     struct sim_deploys deploys;
     struct sim_clocks clocks;
     struct sim_ledger ledger;
+    struct sim_rows *rows; /* the model of the SQL tables, which belongs to sim_extension */
+    uint64_t tables_bytes; /* the most that one node's files of SQL tables have had; 0: the app has none */
     struct sim_recorder recorder;
     const struct sim_extension *extension; /* null: this run does not use it */
     void *extension_state;
     struct buffer bundle;     /* the app that nodes are started with */
+    struct buffer config;     /* that app's config */
     struct policy_vm *policy; /* shared by all nodes, as it keeps no state; null: not needed yet */
     unsigned policy_of;       /* the version of the app that the policy belongs to */
     uint64_t strikes;         /* faults so far, including those left out */

@@ -4,6 +4,7 @@
 #include "sim/sim.h"
 
 #include "base/memory.h"
+#include "base/msgpack/mp.h"
 #include "script/policy.h"
 #include "sim/internal.h"
 
@@ -28,6 +29,8 @@ struct sim *sim_new(const struct sim_options *options)
     world_init(&sim->world, options->seed);
     plan_draw(sim);
     buffer_append_slice(&sim->bundle, options->bundle);
+    buffer_append_slice(&sim->config, options->config);
+    if (sim->config.size == 0) mp_write_map(&sim->config, 0);
     if (sim->extension) sim->extension->prepare(sim);
     versions_add(sim, buffer_slice(&sim->bundle));
     if (options->next.size > 0) versions_add(sim, options->next);
@@ -59,7 +62,8 @@ static void discard(const struct sim_event *event)
 {
     if (event->kind == EVENT_DELIVER) network_packet_drop(event->data);
     if (event->kind == EVENT_DISK_REPORT) disk_report_free(event->data);
-    if (event->kind == EVENT_POLICY) blob_unref(event->data);
+    if (event->kind == EVENT_POLICY || event->kind == EVENT_FRONT || event->kind == EVENT_SELECTED)
+        blob_unref(event->data);
 }
 
 static void dispatch(struct sim *sim, struct sim_event *event)
@@ -124,7 +128,9 @@ void sim_finish(struct sim *sim, struct sim_result *result)
     deploys_end(sim);
     buffer_deinit(&sim->struck);
     ledger_deinit(&sim->ledger);
+    if (sim_extension) sim_extension->rows_end(sim);
     buffer_deinit(&sim->bundle);
+    buffer_deinit(&sim->config);
     /* Another cluster may exist beside this one, and hold payloads. */
     if (!sim->options.manual && blob_count() != sim->blobs_before)
         violate(sim, NULL, "payload_left", "%zu payloads are left at shutdown", blob_count() - sim->blobs_before);
@@ -189,6 +195,7 @@ static uint64_t patience_us(const struct sim *sim)
         if (sim->ledger.taken[i].bytes.size > state) state = sim->ledger.taken[i].bytes.size;
     }
     uint64_t pieces = state / plan->settings.snapshot_chunk_bytes + (state > 0 ? 10 : 0);
+    if (sim->tables_bytes > 0) pieces += 20 + sim->tables_bytes / 4096; /* and a copy of the SQL tables */
     uint64_t transit_us = links_slowest_us(sim, 2 * state + longest * (plan->padding_max + 100));
     return 60 * plan->slowest_us + 2 * plan->late_max_us + transit_us + 2 * trip * (longest + 20 + 2 * pieces);
 }
@@ -330,8 +337,8 @@ static bool is_blocked(struct sim *sim)
 static void poll_majority(struct sim *sim, bool late)
 {
     uint64_t now_us = sim->world.now_us;
-    if (sim->extension &&
-        sim->extension->is_diverged(sim)) { /* the majority may not agree, and its leader may have to go */
+    /* The majority may not agree, or may lack its rows, and its leader may have to go. */
+    if (sim->extension && sim->extension->is_diverged(sim)) {
         bool settled = now_us >= sim->clients.phase_us + 12 * sim->plan.slowest_us;
         if (settled && now_us >= sim->operators.settled_us) begin_convergence(sim);
     } else if (sim->clients.ok_since_phase == 0 || (sim->extension && sim->extension->is_poisoned(sim))) {
@@ -426,6 +433,9 @@ void sim_on_phase(struct sim *sim, struct sim_event *event)
             begin_calm(sim);
         } else if (sim_agrees(sim, true)) {
             agreement_check_end(sim);
+            sim->over = true;
+        } else if (late && sim->extension && sim->extension->rows_are_lost(sim)) {
+            COVER(sim, tables_lost);
             sim->over = true;
         } else if (late && is_blocked(sim)) {
             COVER(sim, store_runs_blocked);

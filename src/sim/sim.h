@@ -12,6 +12,7 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
+#include "base/types/event.h"
 #include "base/types/request.h"
 #include "sim/moment.h"
 
@@ -39,7 +40,7 @@ enum sim_outcome {
 
 /* A request and its outcome. Slices are valid during the call. */
 struct sim_operation {
-    uint64_t number; /* from 1, in the order of asking */
+    uint64_t number; /* from 1, in the order of asking; 0: a command of a front, as it is applied */
     unsigned client, node;
     enum request_kind kind;
     enum consistency consistency;
@@ -126,6 +127,21 @@ enum sim_deploying {
     SIM_DEPLOYS_ALWAYS,
 };
 
+/* What serves HTTP clients and runs api.lua in each process of a manual run (bindings/sim/front.c). It submits to the
+ * host directly, with request ids from SIM_FRONT_IDS on, and only within `turn` and `resume`. */
+#define SIM_FRONT_IDS ((uint64_t)1 << 32)
+struct sim_node;
+struct sim_front {
+    struct front *(*open)(struct sim_node *node);
+    void (*close)(struct front *front); /* before the host is freed */
+    bool (*turn)(struct front *front);  /* after each turn of the host; true: the host needs another */
+    void (*resume)(struct front *front, uint64_t number, const struct blob *data); /* an EVENT_FRONT */
+    /* These get what the host's ports of the same names get. */
+    void (*reply)(struct front *front, uint64_t request_id, const struct reply *reply);
+    void (*loaded)(struct front *front, struct slice bundle, struct slice config);
+    void (*event)(struct front *front, enum event_type type, struct slice data);
+};
+
 struct sim_options {
     uint64_t seed;
     unsigned nodes;           /* the first members; 0: drawn, 3 or 5. Spares are added, up to SIM_NODES_MAX */
@@ -137,16 +153,19 @@ struct sim_options {
     enum sim_disk_kind disk;
     enum sim_policy policy;
     const struct sim_workload *workload; /* null: the extension's (extension.h) */
+    const struct sim_front *front;       /* may be null */
     struct sim_trim trim;                /* its arrays are borrowed until sim_finish */
     enum sim_deploying deploys;
     struct slice bundle; /* an app for the fsm VM; empty: the extension's machine */
+    struct slice config; /* the app's, a msgpack map; empty: none */
     struct slice next;   /* a bundle that is deployed at some moment of the run; empty: none */
-    bool late;           /* half of the messages between nodes are late, so that elections meet many old ones */
-    bool slow_links;     /* some links have little bandwidth; false: drawn */
-    bool long_calls;     /* some commands and queries take many election timeouts; false: drawn */
-    bool manual;         /* there are no faults, clients or phases: everything comes from the calls below */
-    uint64_t steps_max;  /* the run ends after so many core steps, without a check of progress; 0: never */
-    bool outcome_only;   /* check only what clients and disks notice, to show that a mutant does harm */
+    uint64_t frequent; /* bit f: faults of kind f strike more often than all others, in every seed that can have them */
+    bool late;         /* half of the messages between nodes are late, so that elections meet many old ones */
+    bool slow_links;   /* some links have little bandwidth; false: drawn */
+    bool long_calls;   /* some commands and queries take many election timeouts; false: drawn */
+    bool manual;       /* there are no faults, clients or phases: everything comes from the calls below */
+    uint64_t steps_max; /* the run ends after so many core steps, without a check of progress; 0: never */
+    bool outcome_only;  /* check only what clients and disks notice, to show that a mutant does harm */
 
     /* These need the extension. */
     bool restores;   /* operators also restore backups */
@@ -166,6 +185,8 @@ struct sim_options {
 /* clang-format off */
 #define SIM_COVERAGE_TABLE(X) \
     X(with_slow_links) X(with_long_calls) X(with_small_disks) /* 1 if the run's plan has them */ \
+    X(tables_checked) X(tables_ahead) X(tables_damaged) X(tables_copied) /* files of SQL tables */ \
+    X(tables_queued) /* more than holds up commands */ X(tables_restored) X(tables_lost) /* on all members */ \
     X(elections)        /* leaders */ \
     X(commits)          /* indexes committed */ \
     X(commands_ok) X(commands_failed) X(commands_unknown) X(queries_ok) X(queries_failed) X(cancelled) \

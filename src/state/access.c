@@ -70,6 +70,26 @@ uint64_t state_weight_deep(const struct state_table *table)
     return weight;
 }
 
+uint64_t slot_size(const struct state_slot *slot)
+{
+    if (slot->type == SLOT_PACKED) return packed_state_size(slot->packed);
+    return slot->type == STATE_TABLE ? state_size_deep(slot->table) : 0;
+}
+
+static void visit_size(struct state_key key, struct state_slot *slot, void *context)
+{
+    (void)key;
+    *(uint64_t *)context += slot_size(slot);
+}
+
+uint64_t state_size_deep(const struct state_table *table)
+{
+    if (table->status == TABLE_ATTACHED) return table->size;
+    uint64_t size = state_size(table);
+    if (table->nested > 0) table_each(table, visit_size, &size);
+    return size;
+}
+
 /* ---- building ---- */
 
 struct state_table *state_build_undecided(void)

@@ -197,6 +197,7 @@ static void visit_attach(struct state_key key, struct state_slot *slot, void *co
 {
     struct state_table *table = context;
     value_attach(table->pack_queue->state, table, key, slot);
+    table->size += slot_size(slot);
 }
 
 static void subtree_attach(struct state *state, struct state_table *table, unsigned depth)
@@ -206,26 +207,23 @@ static void subtree_attach(struct state *state, struct state_table *table, unsig
     table->status = TABLE_ATTACHED;
     table->pack_queue = state->pack_queue;
     table->sums[0] = table->sums[1] = 0;
+    table->size = state_size(table);
     if (!table->is_view) table_each(table, visit_attach, table);
     table->digest = digest_of_sums(table);
-    state->bytes += state_weight(table);
-    state->grown += state_weight(table);
-    state->gap_growth += gap_weight(table);
+    state->gap_growth += gap_size(table);
 }
 
 void root_attach(struct state *state, struct state_table *root, uint64_t path)
 {
     subtree_attach(state, root, 1);
+    state->grown += root->size;
     root->factor = path;
     state->hash += root->factor * root->digest;
 }
 
 void value_attach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot)
 {
-    if (slot->type == SLOT_PACKED) {
-        state->bytes += slot->packed->weight;
-        state->grown += slot->packed->weight;
-    } else if (slot->type == STATE_TABLE) {
+    if (slot->type == STATE_TABLE) {
         subtree_attach(state, slot->table, table->depth + 1u);
         table_set_parent(slot->table, table, key);
         pack_queue_add(slot->table);
@@ -237,12 +235,10 @@ static void visit_detach(struct state_key key, struct state_slot *slot, void *co
 {
     struct state *state = context;
     (void)key;
-    if (slot->type == SLOT_PACKED) state->bytes -= slot->packed->weight;
     if (slot->type != STATE_TABLE) return;
     struct state_table *table = slot->table;
     assert(table->status == TABLE_ATTACHED);
-    state->bytes -= state_weight(table);
-    state->gap_growth -= gap_weight(table);
+    state->gap_growth -= gap_size(table);
     table->status = TABLE_DELETED;
     table->owner = 0;
     pack_queue_remove(table);

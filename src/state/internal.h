@@ -25,38 +25,29 @@ static inline size_t pool_round(size_t size)
     return (size + POOL_STEP - 1) / POOL_STEP * POOL_STEP;
 }
 
-/* ---- the parts of state_weight ---- */
-/* Weights in bytes: approximate memory of tables that are not packed (README.md). Frozen: every node uses these numbers
- * to decide whether the state may grow. */
-#define TABLE_WEIGHT  112 /* a table, empty */
-#define RUN_WEIGHT    24  /* an element of the run: its slot, and the array's reserve */
-#define ITEM_WEIGHT   72  /* any other element: its item with a short key, and its entry in the tree */
-#define TREE_WEIGHT   64  /* the first node of a tree, beyond what its items count */
-#define INDEX_WEIGHT  40  /* a string key's entry in the hash index */
-#define UNINDEXED_MAX 32  /* a table with more string keys than this counts a hash index */
-#define SHORT_KEY     16  /* bytes of a key that are part of an item's weight */
+/* ---- the parts of state_size and state_weight ---- */
+/* Approximate memory in bytes, besides that of strings (README.md). With its key, no value counts less than its
+ * msgpack. Frozen: every node uses these numbers to decide whether the state may grow. */
+#define RECORD_SIZE       8   /* a packed record, empty */
+#define RECORD_FIELD_SIZE 10  /* a field of it. All numbers count alike, so that counting never grows the state */
+#define TABLE_SIZE        224 /* any other table, empty */
+#define RUN_SIZE          24  /* an element of the run: its slot, and the array's reserve */
+#define ITEM_SIZE         56  /* any other element: its item, and its entry in the tree */
+#define TREE_SIZE         48  /* the first node of a tree, beyond what its items count */
+#define INDEX_SIZE        16  /* a string key's entry in the hash index */
+#define UNINDEXED_MAX     32  /* a table with more string keys than this counts a hash index */
 
 static inline uint64_t keys_weight(uint64_t length, uint64_t items, uint64_t strings)
 {
-    uint64_t weight = TABLE_WEIGHT + length * RUN_WEIGHT + items * ITEM_WEIGHT;
-    if (strings > 0) weight += TREE_WEIGHT;
-    if (items > strings) weight += TREE_WEIGHT;
-    return strings > UNINDEXED_MAX ? weight + strings * INDEX_WEIGHT : weight;
-}
-
-/* What a long key adds to an item's weight. */
-static inline uint64_t key_weight(uint64_t size)
-{
-    return size <= SHORT_KEY ? 0 : (size - SHORT_KEY + 15) / 16 * 16;
-}
-
-static inline uint64_t text_weight(uint64_t size)
-{
-    return size <= 20 ? 32 : (size + 27) / 16 * 16;
+    uint64_t weight = TABLE_SIZE + length * RUN_SIZE + items * ITEM_SIZE;
+    if (strings > 0) weight += TREE_SIZE;
+    if (items > strings) weight += TREE_SIZE;
+    return strings > UNINDEXED_MAX ? weight + strings * INDEX_SIZE : weight;
 }
 
 /* ---- packed records (packed.c) ---- */
 #define PACKED_STRINGS_MAX 960 /* bytes, of keys and values together */
+#define ITEM_BYTES         32  /* state_written counts this for each item, besides key and value */
 
 struct packed {
     uint16_t size;
@@ -76,6 +67,12 @@ bool packed_overwrite(struct packed *packed, const struct state_field *field, st
 static inline size_t packed_size(const struct packed *packed)
 {
     return sizeof *packed + packed->size;
+}
+
+static inline uint64_t packed_state_size(const struct packed *packed)
+{
+    const unsigned count = packed->bytes[0] & 15u;
+    return RECORD_SIZE + packed->written - count * (ITEM_BYTES - RECORD_FIELD_SIZE);
 }
 
 struct packed_reader {
@@ -133,6 +130,7 @@ struct state_slot {
 struct state_slot slot_of(struct state_value value);        /* copies a string, takes ownership of a table */
 void slot_deinit(struct state_slot *slot);                  /* frees what it owns, including tables */
 uint64_t slot_bytes(const struct state_slot *slot);         /* what state_written counts for the value */
+uint64_t slot_size(const struct state_slot *slot);          /* state_size_deep of a table; 0 for other values */
 struct state_slot slot_copy(const struct state_slot *slot); /* of a table only the pointer */
 void text_free(struct state_text *text);
 
@@ -265,7 +263,8 @@ struct state_table {
     struct state_item *item;          /* while it is queued: the parent's item of a string key, or null if unknown */
     const struct state_table *parent; /* where it was put last, once it has been in the tree */
     struct state_key key;             /* in the parent: see table_key. A string is borrowed from the parent's item */
-    uint64_t texts;                   /* the weight of its strings: values and long keys */
+    uint64_t string_bytes;            /* of its string keys and string values */
+    uint64_t size;                    /* state_size_deep, while it is attached */
     uint32_t count;
     uint32_t string_keys;
     uint32_t nested; /* how many of the values are tables, packed or not */
@@ -279,8 +278,8 @@ struct state_table {
     uint8_t depth;      /* in the tree, or before it was taken out */
     bool object;        /* its kind, whatever keys it has; see state_is_object */
     bool undecided;     /* see state.h; such a table is never packed */
-    bool is_view;       /* it has its counts of keys, but no array, trees or texts; its sums count only changes */
-    bool waiting;       /* it is queued until a snapshot has ended */
+    bool is_view; /* it has its counts of keys, but no array, trees or string_bytes; its sums count only changes */
+    bool waiting; /* it is queued until a snapshot has ended */
 };
 
 enum table_kind { KIND_ARRAY, KIND_OBJECT, KIND_UNDECIDED };
@@ -292,11 +291,17 @@ static inline enum table_kind table_kind(const struct state_table *table)
     return table->undecided ? KIND_UNDECIDED : state_is_object(table) ? KIND_OBJECT : KIND_ARRAY;
 }
 
-/* The part of a table's weight that it would not have if all its integer keys were in the run. */
-static inline int64_t gap_weight(const struct state_table *table)
+static inline bool may_be_record(const struct state_table *table) /* It is one if its keys allow that. */
 {
-    const int64_t outside = table->count - table->string_keys - table->length;
-    return outside > 0 ? TREE_WEIGHT + outside * (ITEM_WEIGHT - RUN_WEIGHT) : 0;
+    return table->count <= STATE_FIELDS_MAX && table->nested == 0 && table->string_bytes <= PACKED_STRINGS_MAX;
+}
+
+/* Returns the part of a table's size that it would not have if all its integer keys were in the run. */
+int64_t gap_size(const struct state_table *table);
+/* Adds to the size of an attached table and of all tables above it. `change` is modulo 2^64. */
+static inline void size_add(const struct state_table *table, uint64_t change)
+{
+    for (; table; table = table->parent) ((struct state_table *)table)->size += change;
 }
 
 /* A table stores an integer key plus its parent's origin, so that array_turn need not visit the tables in a list. */
@@ -331,7 +336,6 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
 void table_restore_item(struct state_table *table, struct state_item *item, struct state_slot slot);
 /* Adds a key after all others. `announced`: the expected number of keys. */
 void table_append(struct state_table *table, struct state_key key, struct state_slot slot, uint32_t announced);
-#define ITEM_BYTES     32 /* counted for each item, besides key and value */
 #define PERMUTED_BYTES 16 /* counted for each element of a permutation */
 /* A visitor may take a table out of a dying one, by setting the slot's type to NIL. */
 typedef void table_visit(struct state_key key, struct state_slot *slot, void *context);
@@ -402,13 +406,13 @@ uint64_t digest_of_sums(const struct state_table *table);
 /* Carries a change of a table's sums or kind up to the state's hash. Does nothing unless the table is attached. */
 void rehash(struct state *state, struct state_table *table);
 uint64_t path_below(uint64_t path, struct state_key key);
-/* Attaching adds a root and its content to the state's hash and bytes. Detaching subtracts them. */
+/* Attaching adds a root and its content to the state's hash. Detaching subtracts them. */
 void root_attach(struct state *state, struct state_table *root, uint64_t path);
 void root_detach(struct state *state, struct state_table *root);
 /* Marks a table and its nested tables as DELETED, when it is put into a parent that was taken out of the tree. */
 void subtree_mark_deleted(struct state_table *table, const struct state_table *parent, struct state_key key);
-/* These attach and detach any value of a table in the tree; rehash must follow. For value_attach, a string key must be
- * the one in the table's item. */
+/* These attach and detach any value of a table in the tree; rehash and size_add must follow. For value_attach, a string
+ * key must be the one in the table's item. */
 void value_attach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot);
 void value_detach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot);
 
@@ -426,7 +430,7 @@ bool snapshot_keeps(struct state_snapshot *snapshot, const struct state_slot *sl
 
 /* ---- the tree (state.c) ---- */
 enum record_kind {
-    RECORD_NONE, /* replaced by a later record: see release.c */
+    RECORD_NONE, /* replaced by a later record (release.c), or an end of a savepoint */
     RECORD_PUT,
     RECORD_REMOVE,
     RECORD_PERMUTE,
@@ -452,6 +456,8 @@ struct undo_record {
         struct {
             uint32_t *from, count; /* PERMUTE: the inverse */
         };
+        enum table_kind old_kind; /* DECIDE */
+        size_t undone_from;       /* NONE: if not 0, the records from this number on have no effect together */
     };
     struct state_slot old;   /* the replaced or removed value */
     struct state_item *item; /* without a value. REMOVE of a string: the key's; PUT: the one that refit replaced */
@@ -466,11 +472,11 @@ struct state {
     struct state_snapshot *snapshot; /* being written; null: none */
     uint32_t snapshots;              /* begun so far */
     uint64_t hash;
-    uint64_t bytes;     /* the sum of all tables' weights */
     uint64_t grown;     /* added since begin; removals do not count */
-    int64_t gap_growth; /* by how much the sum of all tables' gap_weight has changed since begin */
+    int64_t gap_growth; /* by how much the sum of all tables' gap_size has changed since begin */
     uint64_t written;
     bool open;
+    unsigned savepoints; /* that have not ended */
     struct undo_record *undo_log;
     size_t undo_count, undo_capacity;
     size_t reordered;                      /* the number of the last PERMUTE or ROTATE record; 0: none */

@@ -10,20 +10,17 @@ _Static_assert(STATE_FIELDS_MAX <= 15, "packed_read expects a head of one byte")
 
 struct packed *packed_new(const struct state_field *fields, unsigned count, bool object)
 {
-    uint64_t strings = 0, texts = 0;
+    uint64_t strings = 0;
     assert(count <= STATE_FIELDS_MAX);
     for (unsigned i = 0; i < count; i++) {
         const struct state_field *field = &fields[i];
         if (field->key.is_string != object || field->value.type == STATE_TABLE) return NULL;
         if (object) {
             strings += field->key.string.size;
-            texts += key_weight(field->key.string.size);
         } else if (field->key.integer != i + 1) {
             return NULL;
         }
-        if (field->value.type != STATE_STRING) continue;
-        strings += field->value.string.size;
-        texts += text_weight(field->value.string.size);
+        if (field->value.type == STATE_STRING) strings += field->value.string.size;
     }
     if (strings > PACKED_STRINGS_MAX) return NULL;
     uint8_t bytes[PACKED_STRINGS_MAX + (2 * STATE_FIELDS_MAX + 8) * HEAD_MAX];
@@ -42,7 +39,7 @@ struct packed *packed_new(const struct state_field *fields, unsigned count, bool
     }
     struct packed *packed = pool_alloc(sizeof *packed + out.size);
     packed->size = (uint16_t)out.size;
-    packed->weight = (uint16_t)(texts + (object ? keys_weight(0, count, count) : keys_weight(count, 0, 0)));
+    packed->weight = (uint16_t)(strings + (object ? keys_weight(0, count, count) : keys_weight(count, 0, 0)));
     packed->written = (uint16_t)(strings + count * ITEM_BYTES);
     memcpy(packed->bytes, out.data, out.size);
     return packed;

@@ -40,6 +40,7 @@ static void drop_history(struct state *state, const struct state_table *table)
 static void release_changed(struct state *state, struct state_table *table)
 {
     bool is_observed = state->observer && state->observer->exact;
+    if (state->savepoints > 0) return; /* A savepoint needs each change as a record of its own. */
     if (is_observed || table->object != state_is_object(table) || !has_plain_history(state, table)) return;
     struct packed *packed = table->is_view ? packed_copy(table->packed) : view_pack(table);
     if (!packed) return;

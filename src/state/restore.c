@@ -69,7 +69,7 @@ static void close_tables(struct state_restore *restore)
     while (restore->depth > 0 && restore->stack[restore->depth - 1].left == 0) {
         struct state_table *table = restore->stack[--restore->depth].table;
         rehash(restore->state, table);
-        restore->state->bytes += state_weight(table);
+        size_add(table, state_size(table));
         restore->whole = restore->depth == 0 && (!restore->announces_system_root || restore->state->system_root);
     }
 }
@@ -142,7 +142,7 @@ static bool take_record(struct state_restore *restore, struct mp_reader *bytes)
     struct state_key key = key_of(outer);
     const struct state_slot slot = {.type = SLOT_PACKED, .packed = packed};
     term_add(outer->table, key, &slot);
-    restore->state->bytes += packed->weight;
+    size_add(outer->table, slot_size(&slot));
     table_append(outer->table, key, slot, outer->count);
     close_tables(restore);
     return true;
@@ -172,7 +172,7 @@ struct state_restore *state_restore_begin(void)
 {
     struct state_restore *restore = memory_zero(1, sizeof *restore);
     restore->state = state_new();
-    restore->state->bytes = 0; /* only of complete tables */
+    restore->state->root->size = 0; /* only of complete tables */
     return restore;
 }
 
@@ -192,8 +192,8 @@ bool state_restore_whole(const struct state_restore *restore)
 
 uint64_t state_restore_bytes(const struct state_restore *restore)
 {
-    uint64_t bytes = restore->state->bytes;
-    for (unsigned i = 0; i < restore->depth; i++) bytes += state_weight(restore->stack[i].table);
+    uint64_t bytes = state_bytes(restore->state);
+    for (unsigned i = 0; i < restore->depth; i++) bytes += state_size(restore->stack[i].table);
     return bytes;
 }
 
@@ -243,7 +243,6 @@ enum error_code state_restore_finish(struct state_restore *restore, uint64_t has
     state->root = old->root;
     state->system_root = old->system_root;
     state->hash = old->hash;
-    state->bytes = old->bytes;
     state->pack_queue = old->pack_queue;
     state->pack_queue->state = state;
     old->pack_queue = before.pack_queue;
@@ -251,7 +250,6 @@ enum error_code state_restore_finish(struct state_restore *restore, uint64_t has
     old->root = before.root;
     old->system_root = before.system_root;
     old->hash = before.hash;
-    old->bytes = before.bytes;
     root_detach(old, old->root); /* pointers into it become invalid */
     return ERROR_OK;
 }

@@ -66,7 +66,7 @@ uint64_t state_written(const struct state *state)
 
 uint64_t state_bytes(const struct state *state)
 {
-    return state->bytes;
+    return state->root->size + (state->system_root ? state->system_root->size : 0);
 }
 
 uint64_t state_grown(const struct state *state)
@@ -101,23 +101,23 @@ static void fix_kind(struct state_table *table)
     table->object = state_is_object(table);
 }
 
-struct weight {
+struct size {
     uint64_t bytes;
     int64_t of_gaps;
 };
 
-static struct weight weight_of(const struct state_table *table)
+static struct size size_of(const struct state_table *table)
 {
-    return (struct weight){state_weight(table), gap_weight(table)};
+    return (struct size){state_size(table), gap_size(table)};
 }
 
-/* Updates the counts after a table has changed, and returns the weight that it has gained, or 0. Tables out of the tree
+/* Updates the counts after a table has changed, and returns the bytes that it has gained, or 0. Tables out of the tree
  * do not count in state_bytes. */
-static uint64_t weigh(struct state *state, const struct state_table *table, struct weight before)
+static uint64_t measure(struct state *state, const struct state_table *table, struct size before)
 {
-    const struct weight after = weight_of(table);
+    const struct size after = size_of(table);
     if (table->status == TABLE_ATTACHED) {
-        state->bytes += after.bytes - before.bytes;
+        size_add(table, after.bytes - before.bytes);
         state->gap_growth += after.of_gaps - before.of_gaps;
     }
     return after.bytes > before.bytes ? after.bytes - before.bytes : 0;
@@ -126,16 +126,18 @@ static uint64_t weigh(struct state *state, const struct state_table *table, stru
 static void value_out(struct state *state, struct state_table *table, struct state_key key,
                       const struct state_slot *slot)
 {
-    if (slot->type != STATE_NIL && table->status == TABLE_ATTACHED) value_detach(state, table, key, slot);
+    if (slot->type == STATE_NIL || table->status != TABLE_ATTACHED) return;
+    size_add(table, 0 - slot_size(slot));
+    value_detach(state, table, key, slot);
 }
 
-/* The keys after a new gap weigh more than before, but take no new memory. So they do not count as grown. */
+/* The keys after a new gap count more than before, but take no new memory. So they do not count as grown. */
 static struct state_item *remove_attached(struct state *state, struct state_table *table, struct state_key key,
                                           struct state_slot *gone)
 {
-    const struct weight weight = weight_of(table);
+    const struct size size = size_of(table);
     struct state_item *item = table_remove(table, key, gone);
-    weigh(state, table, weight);
+    measure(state, table, size);
     value_out(state, table, item ? item_key(item) : key, gone);
     rehash(state, table);
     return item;
@@ -162,21 +164,20 @@ static void value_in(struct state *state, struct state_table *table, struct stat
 {
     if (table->status == TABLE_ATTACHED) {
         value_attach(state, table, key, slot);
-    } else if (slot->type == SLOT_PACKED) {
-        state->grown += slot->packed->weight;
+        size_add(table, slot_size(slot));
     } else if (slot->type == STATE_TABLE) {
-        state->grown += state_weight_deep(slot->table);
         subtree_mark_deleted(slot->table, table, key);
     }
+    state->grown += slot_size(slot);
 }
 
 /* Puts a value, or puts back an old one; *gone is the previous value. */
 static void put_attached(struct state *state, struct state_table *table, struct state_key key, struct state_slot slot,
                          struct state_slot *gone, struct state_item **item)
 {
-    const struct weight weight = weight_of(table);
+    const struct size size = size_of(table);
     *item = table_put(table, key, slot, gone);
-    state->grown += weigh(state, table, weight);
+    state->grown += measure(state, table, size);
     value_out(state, table, key, gone);
     if (*item) slot = item_slot(*item); /* a record may have moved into the item */
     value_in(state, table, *item ? item_key(*item) : key, &slot);
@@ -184,15 +185,27 @@ static void put_attached(struct state *state, struct state_table *table, struct 
     rehash(state, table);
 }
 
+static void set_kind(struct state *state, struct state_table *table, enum table_kind kind)
+{
+    const struct size size = size_of(table);
+    table->undecided = kind == KIND_UNDECIDED;
+    table->object = kind != KIND_ARRAY;
+    measure(state, table, size);
+    rehash(state, table);
+}
+
+static void change_kind(struct state *state, struct state_table *table, enum table_kind kind)
+{
+    undo_add(state, RECORD_DECIDE, table)->old_kind = table_kind(table);
+    set_kind(state, table, kind);
+}
+
 /* Gives an undecided table its kind. A snapshot saves the old kind along with any key. */
 static void decide(struct state *state, struct state_table *table, bool object)
 {
     assert(table->undecided && table->count == 0);
     if (state->snapshot) snapshot_before(state->snapshot, table, state_key_integer(1));
-    table->undecided = false;
-    table->object = object;
-    rehash(state, table);
-    undo_add(state, RECORD_DECIDE, table);
+    change_kind(state, table, object ? KIND_OBJECT : KIND_ARRAY);
 }
 
 /* Lets the last record stand for a new key too, if the key follows those that the record has added. So appending to a
@@ -505,9 +518,9 @@ static void undo_remove(struct state *state, const struct undo_record *record)
         put_attached(state, table, record->key, record->old, &nothing, &item);
         return;
     }
-    const struct weight weight = weight_of(table);
+    const struct size size = size_of(table);
     table_restore_item(table, item, record->old);
-    weigh(state, table, weight);
+    measure(state, table, size);
     struct state_slot slot = item_slot(item);
     value_in(state, table, record->key, &slot);
     rehash(state, table);
@@ -534,16 +547,57 @@ static void undo(struct state *state, struct undo_record *record)
         memory_free(record->from);
         break;
     case RECORD_ROTATE: rotate(state, record->table, record->rotation); break;
-    case RECORD_DECIDE:
-        record->table->undecided = record->table->object = true;
-        rehash(state, record->table);
-        break;
+    case RECORD_DECIDE: set_kind(state, record->table, record->old_kind); break;
     case RECORD_ROOT:
     case RECORD_SYSTEM_ROOT:
         exchange_root(state, record, record->table);
         if (record->table) table_free(record->table);
         break;
     }
+}
+
+/* ---- savepoints ---- */
+
+/* Makes the opposite change, with records of its own. Those own what the savepoint has added, to which callers may
+ * still have pointers. */
+static void reverse(struct state *state, struct undo_record record)
+{
+    assert(record.kind != RECORD_ROOT);
+    if (record.kind == RECORD_PERMUTE) state_permute(state, record.table, record.from, record.count);
+    if (record.kind == RECORD_ROTATE) state_rotate(state, record.table, record.rotation);
+    if (record.kind == RECORD_DECIDE) change_kind(state, record.table, record.old_kind);
+    if (record.kind != RECORD_PUT && record.kind != RECORD_REMOVE) return;
+    const struct state_value old = record.old.type == SLOT_PACKED
+                                       ? state_of_table(view_new(packed_copy(record.old.packed)))
+                                       : slot_value(&record.old);
+    if (record.in_place)
+        state_put(state, record.table, record.key, old);
+    else
+        for (unsigned i = record.more + 1u; i > 0; i--) change(state, record.table, record_key(&record, i - 1), old);
+}
+
+/* The empty record keeps later changes from extending an earlier one. */
+size_t state_savepoint_begin(struct state *state)
+{
+    assert(state->open);
+    state->savepoints++;
+    undo_add(state, RECORD_NONE, NULL);
+    return state->undo_count;
+}
+
+/* An inner savepoint that was undone is skipped, so each change is reversed at most once. A value that is put back
+ * counts as written, because that takes a copy or a walk, but not as growth. */
+void state_savepoint_end(struct state *state, size_t savepoint, bool keeps)
+{
+    const uint64_t grown = state->grown;
+    for (size_t number = state->undo_count; !keeps && number > savepoint; number--) {
+        const struct undo_record record = state->undo_log[number - 1];
+        if (record.kind == RECORD_NONE && record.undone_from > 0) number = record.undone_from;
+        reverse(state, record);
+    }
+    if (!keeps) undo_add(state, RECORD_NONE, NULL)->undone_from = savepoint;
+    state->grown = grown;
+    state->savepoints--;
 }
 
 /* ---- transactions ---- */
@@ -604,13 +658,20 @@ static void notify_observer(const struct state *state)
     }
 }
 
+/* A table that has become a record counts as packed, so it must be queued for that. */
+static void settle(struct state_table *table)
+{
+    fix_kind(table);
+    if (table->status == TABLE_ATTACHED && table->parent && !table->queued) pack_queue_add(table);
+}
+
 void state_commit(struct state *state)
 {
     assert(state->open);
     if (state->observer) notify_observer(state);
     for (size_t i = 0; i < state->undo_count; i++) {
         struct undo_record *record = &state->undo_log[i];
-        if (record->kind == RECORD_PUT || record->kind == RECORD_REMOVE) fix_kind(record->table);
+        if (record->kind == RECORD_PUT || record->kind == RECORD_REMOVE) settle(record->table);
         if (record->unfit) refit(record);
         unlink_record(record);
     }

@@ -127,6 +127,11 @@ uint64_t state_hash(const struct state *state);            /* of the whole tree;
 void state_begin(struct state *state);
 void state_commit(struct state *state);
 void state_rollback(struct state *state);
+/* Savepoints within a transaction, which end in the reverse order of their beginnings. Unless `keeps`, the end undoes
+ * all changes since the beginning, except that a new system root stays. It frees nothing, so tables and cursors stay
+ * valid. state_put_root must not be called in between. */
+size_t state_savepoint_begin(struct state *state);
+void state_savepoint_end(struct state *state, size_t savepoint, bool keeps);
 bool state_is_open(const struct state *state); /* between begin and commit or rollback */
 /* The work since begin, in bytes: keys, values, 32 for each item, 16 for each element permuted. */
 uint64_t state_written(const struct state *state);
@@ -136,8 +141,8 @@ uint64_t state_bytes(const struct state *state);
 /* What puts have added to state_bytes since begin, without subtracting removals: the transaction needs this memory
  * until its end. */
 uint64_t state_grown(const struct state *state);
-/* The part of the change of state_bytes since begin that is due to gaps. An integer key outside 1..n weighs more than
- * one within, so one deletion or put in a list can change the weight of all the keys after it. */
+/* The part of the change of state_bytes since begin that is due to gaps. An integer key outside 1..n counts more than
+ * one within, so one deletion or put in a list can change the size of all the keys after it. */
 int64_t state_gap_growth(const struct state *state);
 /* Returns the records that were read or changed to their compact form, if there are more than `spared`. Invalidates
  * cursors, borrowed strings, and the pointers and tags of tables without a reference. Does nothing in a transaction. */
@@ -184,7 +189,11 @@ uint64_t state_rotate(struct state *state, struct state_table *table, struct sta
  * keys of the table. */
 uint32_t state_rotation_moves(const struct state_table *table, struct state_rotation rotation);
 
-/* A table's part of state_bytes: without its nested tables in O(1), or with them. It need not be in the tree. */
+/* A table's part of state_bytes: without its nested tables, or with them. O(1), unless a nested one is not in the tree.
+ */
+uint64_t state_size(const struct state_table *table);
+uint64_t state_size_deep(const struct state_table *table);
+/* The same if no record were packed: a measure for work on a table, and for a copy in Lua. The second one walks. */
 uint64_t state_weight(const struct state_table *table);
 uint64_t state_weight_deep(const struct state_table *table);
 

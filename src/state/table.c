@@ -8,19 +8,39 @@
 
 static const struct state_slot nothing = {.type = STATE_NIL};
 
-/* ---- weights ---- */
+/* ---- weights and sizes ---- */
 
 static void count_key(struct state_table *table, const struct state_item *item)
 {
     if (!item->is_string) return;
-    table->texts += key_weight(item->size);
+    table->string_bytes += item->size;
     table->string_keys++;
 }
 
 uint64_t state_weight(const struct state_table *table)
 {
     if (table->is_view) return table->packed->weight;
-    return keys_weight(table->length, table->count - table->length, table->string_keys) + table->texts;
+    return keys_weight(table->length, table->count - table->length, table->string_keys) + table->string_bytes;
+}
+
+/* Returns the size that the table has if `length` of its keys are in the run. */
+static uint64_t size_with_run(const struct state_table *table, uint64_t length)
+{
+    const bool has_record_keys = table->string_keys == table->count || (length == table->count && !table->object);
+    if (may_be_record(table) && has_record_keys && !table->undecided)
+        return RECORD_SIZE + table->count * RECORD_FIELD_SIZE + table->string_bytes;
+    return keys_weight(length, table->count - length, table->string_keys) + table->string_bytes;
+}
+
+uint64_t state_size(const struct state_table *table)
+{
+    return table->is_view ? packed_state_size(table->packed) : size_with_run(table, table->length);
+}
+
+int64_t gap_size(const struct state_table *table)
+{
+    const uint64_t integers = table->count - table->string_keys;
+    return integers > table->length ? (int64_t)(state_size(table) - size_with_run(table, integers)) : 0;
 }
 
 static void visit_height(struct state_key key, struct state_slot *slot, void *context)
@@ -91,8 +111,8 @@ static void count_values(struct state_table *table, const struct state_slot *gon
 {
     if (gone->type == STATE_TABLE || gone->type == SLOT_PACKED) table->nested--;
     if (come->type == STATE_TABLE || come->type == SLOT_PACKED) table->nested++;
-    if (gone->type == STATE_STRING) table->texts -= text_weight(gone->text->size);
-    if (come->type == STATE_STRING) table->texts += text_weight(come->text->size);
+    if (gone->type == STATE_STRING) table->string_bytes -= gone->text->size;
+    if (come->type == STATE_STRING) table->string_bytes += come->text->size;
 }
 
 /* ---- keys ---- */
@@ -200,7 +220,7 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
         item = btree_remove(key.is_string ? &table->strings : &table->integers, key);
         *old = item_take(item);
         if (key.is_string) {
-            table->texts -= key_weight(item->size);
+            table->string_bytes -= item->size;
             table->string_keys--;
             unindex_item(table, item);
         } else {

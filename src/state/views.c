@@ -25,17 +25,11 @@ static void enlist(struct state_table *table, bool waiting)
     queue->fresh_count += !waiting;
 }
 
-static bool may_be_record(const struct state_table *table)
-{
-    return table->count <= STATE_FIELDS_MAX && table->nested == 0 && !table->integers &&
-           table->texts <= 2 * PACKED_STRINGS_MAX;
-}
-
 void pack_queue_add(struct state_table *table)
 {
     assert(!table->queued && table->status == TABLE_ATTACHED);
     table->item = NULL;
-    if (may_be_record(table)) enlist(table, false);
+    if (may_be_record(table) && !table->integers) enlist(table, false);
 }
 
 void pack_queue_remove(struct state_table *table)
@@ -68,6 +62,7 @@ struct state_table *view_open(const struct state_table *of, struct state_key key
     view->status = parent->status == TABLE_LOOSE ? TABLE_HELD : parent->status;
     if (view->status == TABLE_HELD) return view;
     view->depth = (uint8_t)(parent->depth + 1u);
+    view->size = state_size(view);
     view->pack_queue = parent->pack_queue;
     table_set_parent(view, parent, item ? item_key(item) : key);
     struct state_snapshot *snapshot = parent->pack_queue->state->snapshot;
@@ -131,6 +126,7 @@ struct state_item *view_replace(struct state_table *table, struct packed *packed
     struct state_item *item = item_of(table);
     struct state_table *parent = (struct state_table *)table->parent;
     const struct state_key key = table_key(table);
+    assert(table->size == packed_state_size(packed));
     if (table->packed == packed) table->packed = NULL;
     table_free(table);
     table_set(parent, key, item, (struct state_slot){.type = SLOT_PACKED, .packed = packed});

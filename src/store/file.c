@@ -115,7 +115,9 @@ bool store_is_exposed(const char *folder)
     const char *database = store_name_in(folder, "moonclave.db");
     bool found = stat(folder, &outer) == 0 && stat(database, &inner) == 0;
     sqlite3_free_filename((char *)(uintptr_t)database);
-    return found && (outer.st_mode & (S_IXGRP | S_IXOTH)) != 0 && (inner.st_mode & (S_IRGRP | S_IROTH)) != 0;
+    mode_t strangers = found && (outer.st_mode & S_ISGID) != 0 ? S_IRWXO : S_IRWXG | S_IRWXO;
+    return found && (outer.st_mode & strangers & (S_IXGRP | S_IXOTH)) != 0 &&
+           (inner.st_mode & strangers & (S_IRGRP | S_IROTH)) != 0;
 }
 
 /* The numbers are those of statfs(2). */

@@ -47,7 +47,8 @@ enum error_code store_open(const struct store_options *options, struct store **s
 void store_close(struct store *store);
 /* Returns OK, or the failure that broke the store earlier. */
 enum error_code store_check(const struct store *store, struct error *error);
-/* Can other users of this machine read the database in this folder? Only for the system's own file system. */
+/* Can other users of this machine read the database in this folder? Only for the system's own file system. The
+ * group does not count if the folder has the setgid bit, which shares it on purpose, as Kubernetes does for fsGroup. */
 bool store_is_exposed(const char *folder);
 /* If the folder's file system does not last, returns a literal such as "tmpfs, which loses it at a reboot". Otherwise,
  * and on other systems than Linux, returns null. */

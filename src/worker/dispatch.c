@@ -11,6 +11,7 @@
 #include "base/msgpack/mp.h"
 #include "server/http/exchange.h"
 
+#define REPLACED   "the stream's worker is being replaced: connect again"
 #define UNFINISHED "the handler did not finish, but commands that it has sent may have been done: "
 
 struct job {
@@ -18,9 +19,12 @@ struct job {
     struct jobs *list;
     struct workers *pool;
     struct web_connection *connection;
-    uint64_t exchange; /* its request id */
-    uint64_t number;   /* among the jobs of its worker, from 1 */
-    uint64_t owner;    /* of its client's sessions and keys */
+    uint64_t exchange;  /* its request id */
+    uint64_t number;    /* among the jobs of its worker, from 1 */
+    uint64_t owner;     /* of its client's sessions and keys */
+    uint64_t write_id;  /* the request id of its last LINK_WRITE; 0: its answer is not a stream */
+    bool authenticates; /* it runs api.authenticate, after which the request is routed */
+    unsigned ticks;     /* since it began to authenticate */
     size_t size;
     uint8_t request[]; /* the body of its LINK_SERVE */
 };
@@ -59,13 +63,28 @@ static struct web_connection *job_end(struct job *job)
     return connection;
 }
 
-/* The job's client has left. */
-static void job_cancelled(void *context)
+/* Ends the job's handler, too. */
+static struct web_connection *job_abort(struct job *job)
 {
-    struct job *job = context;
     struct worker *worker = job->list->worker;
     if (worker != NULL) worker_send(worker, (struct link_head){LINK_CANCEL, 0, job->exchange, 0}, NOTHING, NOTHING);
-    job_end(job);
+    return job_end(job);
+}
+
+/* The job's client has left. */
+static void job_cancelled(void *job)
+{
+    job_abort(job);
+}
+
+/* Frees the job, and refuses its request, of which nothing was done. */
+static void job_refuse(struct job *job, enum error_code code, const char *message)
+{
+    struct link_request request;
+    job_detach(job);
+    link_read_request(slice_of(job->request, job->size), &request);
+    web_refuse(job->connection, &request.http, code, message);
+    memory_free(job);
 }
 
 /* Returns null if the worker has no such job, or not any more. */
@@ -78,13 +97,15 @@ static struct job *job_of(const struct worker *worker, uint64_t exchange)
 
 static void job_fail(const struct worker *worker, struct job *job)
 {
+    if (job->authenticates) {
+        job_refuse(job, ERROR_UNAVAILABLE,
+                   "api.authenticate did not finish, because its worker has stalled or ended: see the node's log");
+        return;
+    }
     struct buffer body = {0};
-    struct mp_map map = mp_map_begin(&body);
-    mp_put_text(&map, "code", error_name(ERROR_INTERNAL));
-    if (worker->fault[0] != 0) mp_put_text(&map, "id", worker->fault);
-    mp_put_text(&map, "message",
-                worker->fault[0] != 0 ? UNFINISHED "find this id in the node's log"
-                                      : UNFINISHED "the node has stopped");
+    reply_write_logged(&body, ERROR_INTERNAL, worker->fault,
+                       worker->fault[0] != 0 ? UNFINISHED "find this id in the node's log"
+                                             : UNFINISHED "the node has stopped");
     web_reply(job_end(job), &(struct reply){.code = ERROR_INTERNAL, .body = buffer_slice(&body)});
     buffer_deinit(&body);
 }
@@ -105,9 +126,26 @@ void dispatch_recall(struct worker *worker)
     uint64_t begun = atomic_fetch_or(&worker->page->begun, LINK_CLOSED) & ~LINK_CLOSED;
     for (struct job *job = TAILQ_FIRST(&worker->jobs.all), *next; job != NULL; job = next) {
         next = TAILQ_NEXT(job, link);
-        if (job->number <= begun) continue;
-        job_unlist(job);
-        job_list(job, &worker->pool->waiting);
+        if (job->write_id != 0) {
+            web_fail(job_abort(job), ERROR_UNAVAILABLE, REPLACED);
+        } else if (job->number > begun) {
+            job_unlist(job);
+            job_list(job, &worker->pool->waiting);
+        }
+    }
+}
+
+void dispatch_tick(struct worker *worker, unsigned ticks_max)
+{
+    struct error error;
+    for (struct job *job = TAILQ_FIRST(&worker->jobs.all), *next; job != NULL; job = next) {
+        next = TAILQ_NEXT(job, link);
+        if (job->authenticates && ++job->ticks > ticks_max) {
+            worker_send(worker, (struct link_head){LINK_CANCEL, 0, job->exchange, 0}, NOTHING, NOTHING);
+            job_refuse(job, ERROR_UNAVAILABLE, "api.authenticate did not answer within api_stall_ms: try again");
+        } else if (job->write_id != 0 && web_still_valid(job->connection, &error) != ERROR_OK) {
+            web_fail(job_abort(job), error.code, error.text);
+        }
     }
 }
 
@@ -116,12 +154,13 @@ void dispatch_waiting(struct workers *pool, enum error_code refusal, const char 
     struct link_request request;
     for (size_t left = pool->waiting.count; left > 0 && pool->waiting.count > 0; left--) {
         struct job *job = TAILQ_FIRST(&pool->waiting.all);
+        if (refusal != ERROR_OK) {
+            job_refuse(job, refusal, message);
+            continue;
+        }
         job_detach(job);
         link_read_request(slice_of(job->request, job->size), &request);
-        if (refusal != ERROR_OK)
-            web_refuse(job->connection, &request.http, refusal, message);
-        else
-            web_dispatch(job->connection, &request.http);
+        web_dispatch(job->connection, &request.http);
         memory_free(job);
     }
 }
@@ -139,7 +178,8 @@ static struct worker *least_busy(const struct workers *pool)
     return best;
 }
 
-void dispatch_serve(void *context, struct web_connection *connection, const struct http_request *http, size_t literals)
+void dispatch_serve(void *context, struct web_connection *connection, const struct http_request *http, size_t literals,
+                    bool authenticates)
 {
     struct workers *pool = context;
     struct worker *worker = pool->app->api_loading ? NULL : least_busy(pool);
@@ -156,6 +196,7 @@ void dispatch_serve(void *context, struct web_connection *connection, const stru
     struct job *job = memory_alloc(sizeof *job + head->size + http->body.size);
     *job = (struct job){.pool = pool, .connection = connection, .size = head->size + http->body.size};
     job->owner = access_owner(http->access);
+    job->authenticates = authenticates;
     memcpy(job->request, head->data, head->size);
     if (http->body.size > 0) memcpy(job->request + head->size, http->body.data, http->body.size);
     job->exchange = web_hold(connection, (struct pending){.owner = job, .cancel = job_cancelled});
@@ -163,7 +204,23 @@ void dispatch_serve(void *context, struct web_connection *connection, const stru
     job_list(job, worker != NULL ? &worker->jobs : &pool->waiting);
     if (worker == NULL) return;
     job->number = ++worker->jobs_sent;
-    worker_send(worker, (struct link_head){LINK_SERVE, 0, job->exchange, literals}, buffer_slice(head), http->body);
+    const enum link_type type = authenticates ? LINK_AUTHENTICATE : LINK_SERVE;
+    worker_send(worker, (struct link_head){type, 0, job->exchange, literals}, buffer_slice(head), http->body);
+}
+
+/* Frees the job, and lets the server go on with its request: with the answer of api.authenticate, or else with the live
+ * query that its handler has returned. */
+static void job_hand_back(struct job *job, struct slice value)
+{
+    struct link_request request;
+    bool current = job->list->worker->state == WORKER_SERVING;
+    job_detach(job);
+    link_read_request(slice_of(job->request, job->size), &request);
+    if (job->authenticates)
+        web_authenticated(job->connection, &request.http, value, current);
+    else
+        web_relay_live(job->connection, &request.http, value);
+    memory_free(job);
 }
 
 bool dispatch_response(struct worker *worker, uint64_t exchange, struct slice body)
@@ -171,7 +228,36 @@ bool dispatch_response(struct worker *worker, uint64_t exchange, struct slice bo
     struct link_response response;
     struct job *job = job_of(worker, exchange);
     if (!link_read_response(body, &response)) return false;
-    if (job != NULL) web_send_routed(job_end(job), &response.http);
+    if (job != NULL && job->authenticates && response.http.status == 200)
+        job_hand_back(job, response.http.body);
+    else if (job != NULL)
+        web_send_routed(job_end(job), &response.http);
+    return true;
+}
+
+/* ---- a handler's stream of events ---- */
+
+static void written(void *context)
+{
+    const struct job *job = context;
+    const enum error_code code = ERROR_OK;
+    struct buffer *value = &job->pool->scratch;
+    buffer_clear(value);
+    mp_write_integer(value, (int64_t)job->exchange);
+    worker_send(job->list->worker, (struct link_head){LINK_REPLY, 0, 0, job->write_id}, slice_of(&code, sizeof code),
+                buffer_slice(value));
+}
+
+bool dispatch_write(struct worker *worker, const struct link_head *head, struct slice text)
+{
+    struct job *job = job_of(worker, head->exchange);
+    struct error error;
+    if (job == NULL) return true;
+    if (job->authenticates || head->number == 0) return false;
+    job->write_id = head->number;
+    enum error_code code = web_write_events(job->connection, text, written, job, &error);
+    if (code == ERROR_OK && worker->state != WORKER_SERVING) code = error_set(&error, ERROR_UNAVAILABLE, REPLACED);
+    if (code != ERROR_OK) web_fail(job_abort(job), code, error.text);
     return true;
 }
 
@@ -205,17 +291,23 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
     if (!link_read_submit(body, &request, &name)) return false;
     if (job != NULL && request.provenance.owner != OWNER_APP && request.provenance.owner != job->owner) return false;
     if (head->type == LINK_RELAY) {
-        if (request.kind != REQUEST_COMMAND && request.kind != REQUEST_KEYED) return false;
+        bool is_query = request.kind == REQUEST_QUERY;
+        if (request.kind != REQUEST_COMMAND && request.kind != REQUEST_KEYED && !is_query) return false;
+        if (job != NULL && (job->authenticates || job->write_id != 0)) return false;
         if (job != NULL && pool->stopped)
             web_fail(job_end(job), ERROR_SHUTTING_DOWN, NULL);
+        else if (job != NULL && is_query)
+            job_hand_back(job, request.body);
         else if (job != NULL)
             web_relay(job_end(job), &request);
         return true;
     }
     const struct pending pending = {answered, worker, .id = head->number};
-    if (check_request(pool, job, &request, name, &error) == ERROR_OK)
-        pending_submit(pool->server, &worker->pending, pending, &request);
-    else
+    if (check_request(pool, job, &request, name, &error) == ERROR_OK) {
+        const uint64_t asked = pending_submit(pool->server, &worker->pending, pending, &request);
+        if (job != NULL) pending_delegate(pool->server, job->exchange, asked);
+    } else {
         answered(&pending, server_error(pool->server, error.code, error.text));
+    }
     return true;
 }

@@ -65,6 +65,7 @@ struct workers {
     struct deferred maintain; /* starts and stops processes */
     uint64_t faults, faults_in_a_row, fault_ms;
     char fault[160];       /* describes the last fault */
+    char load_error[280];  /* why api.lua does not load; or empty */
     struct buffer scratch; /* for use within one call */
 };
 
@@ -91,15 +92,22 @@ bool tasks_set_state(const struct worker *worker, struct slice state);
 
 /* ---- dispatch.c ---- */
 
-/* For server_api.serve. If no worker serves, or api.lua is loading, the request waits for dispatch_waiting. */
-void dispatch_serve(void *pool, struct web_connection *connection, const struct http_request *http, size_t literals);
+/* For server_api. If no worker serves, or api.lua is loading, the request waits for dispatch_waiting. */
+void dispatch_serve(void *pool, struct web_connection *connection, const struct http_request *http, size_t literals,
+                    bool authenticates);
 /* Refuses the jobs that wait for a worker. With ERROR_OK it routes each of them again, because routes and roles may
  * have changed meanwhile. */
 void dispatch_waiting(struct workers *pool, enum error_code refusal, const char *message);
-/* Stops the worker from beginning more jobs, and lets those that it has not begun wait for another worker. */
+/* Stops the worker from beginning more jobs, and lets those that it has not begun wait for another worker. Ends
+ * its streams, whose clients connect again. */
 void dispatch_recall(struct worker *worker);
 void dispatch_fail(struct worker *worker, uint64_t exchange); /* answers that job, if any, with the worker's fault */
 void dispatch_fail_all(struct worker *worker);                /* answers all jobs of the worker with its fault */
+/* Ends the worker's calls of api.authenticate that have lasted for `ticks_max` calls of this function, and the streams
+ * whose clients' credentials are no longer valid. */
+void dispatch_tick(struct worker *worker, unsigned ticks_max);
+/* Takes a worker's LINK_WRITE. Returns false if the message is not valid. */
+bool dispatch_write(struct worker *worker, const struct link_head *head, struct slice text);
 /* Takes a worker's LINK_RESPOND. Returns false if the message is not valid. */
 bool dispatch_response(struct worker *worker, uint64_t exchange, struct slice body);
 /* Takes a worker's LINK_SUBMIT or LINK_RELAY. Returns false if the message is not valid. */

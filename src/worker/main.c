@@ -7,7 +7,6 @@
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "protocol/http/json.h"
 #include "net/net.h"
 #include "worker/http_client.h"
 #include "worker/protocol.h"
@@ -38,6 +37,7 @@ static struct {
     struct api *api;
     struct buffer in, batch, out, scratch; /* batch: messages that are being served; `in` may grow meanwhile */
     struct sleeper *sleepers[BUCKETS];     /* by request_id */
+    LIST_HEAD(, computation) computations;
     uint64_t heartbeat, taken;
 } self;
 
@@ -98,6 +98,12 @@ static void relay(void *context, const struct request *request)
 {
     (void)context;
     send_request(LINK_RELAY, 0, request);
+}
+
+static void write_events(void *context, uint64_t request_id, struct slice text)
+{
+    (void)context;
+    send_message(LINK_WRITE, request_id, text, NOTHING);
 }
 
 static void respond(void *context, uint64_t exchange, const struct http_response *response)
@@ -188,9 +194,46 @@ static enum error_code fetch(void *context, uint64_t request_id, struct slice op
     return fetch_start(&self.loop, resume, request_id, options, error);
 }
 
+struct computation {
+    uv_work_t work;
+    LIST_ENTRY(computation) link;
+    uint64_t request_id;
+    api_work *function;
+    struct buffer input, output;
+};
+
+static void run_computation(uv_work_t *work)
+{
+    struct computation *computation = work->data;
+    computation->function(buffer_slice(&computation->input), &computation->output);
+}
+
+static void end_computation(uv_work_t *work, int status)
+{
+    struct computation *computation = work->data;
+    LIST_REMOVE(computation, link);
+    if (status == 0) resume(computation->request_id, &(struct reply){.body = buffer_slice(&computation->output)});
+    buffer_deinit(&computation->input);
+    buffer_deinit(&computation->output);
+    memory_free(computation);
+}
+
+static void compute(void *context, uint64_t request_id, api_work *function, struct slice input)
+{
+    (void)context;
+    struct computation *computation = memory_alloc(sizeof *computation);
+    *computation = (struct computation){.work.data = computation, .request_id = request_id, .function = function};
+    buffer_append_slice(&computation->input, input);
+    LIST_INSERT_HEAD(&self.computations, computation, link);
+    uv_queue_work(&self.loop, &computation->work, run_computation, end_computation);
+}
+
 static void forget(void *context, uint64_t request_id)
 {
     (void)context;
+    for (struct computation *at = LIST_FIRST(&self.computations); at != NULL; at = LIST_NEXT(at, link)) {
+        if (at->request_id == request_id) uv_cancel((uv_req_t *)&at->work); /* this fails if the work has begun */
+    }
     if (!end_sleep(request_id)) fetch_cancel(request_id);
 }
 
@@ -263,15 +306,16 @@ static void load(struct slice body)
     const struct api_ports ports = {
         .submit = submit,
         .relay = relay,
+        .write = write_events,
         .respond = respond,
         .get_report = get_report,
         .sleep = sleep_for,
         .fetch = fetch,
+        .compute = compute,
         .forget = forget,
         .tasks = report_tasks,
         .runs = runs,
         .fault = fault,
-        .json_decode = json_to_data,
         .log = log_line,
         .memory_max = setup.memory_max / 2, /* Lua runs out first, and can say where */
     };
@@ -294,7 +338,10 @@ static void serve(const struct link_head *head, struct slice body)
     if (!atomic_compare_exchange_strong(&self.page->begun, &begun, begun + 1))
         return; /* the node has recalled the job */
     link_read_request(body, &request);
-    if (!api_serve(self.api, head->exchange, &request.http, head->number, &(bool){false}))
+    bool served = head->type == LINK_AUTHENTICATE
+                      ? api_authenticate(self.api, head->exchange, &request.http)
+                      : api_serve(self.api, head->exchange, &request.http, head->number, &(bool){false});
+    if (!served)
         respond(NULL, head->exchange, &(struct http_response){.status = 404}); /* api.lua made other routes here */
 }
 
@@ -313,7 +360,8 @@ static void handle(const struct link_head *head, struct slice body)
     struct reply reply;
     switch (head->type) {
     case LINK_LOAD: load(body); break;
-    case LINK_SERVE: serve(head, body); break;
+    case LINK_SERVE:
+    case LINK_AUTHENTICATE: serve(head, body); break;
     case LINK_CANCEL: api_cancel(self.api, head->exchange); break;
     case LINK_EVENT: api_event(self.api, body); break;
     case LINK_STOP: stop(); break;

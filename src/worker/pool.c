@@ -6,7 +6,6 @@
  */
 #include "worker/internal.h"
 
-#include "base/hash.h"
 #include "base/log.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -16,7 +15,6 @@
 #include "server/events.h"
 #include "server/operations.h"
 
-#include <inttypes.h>
 #include <sys/wait.h>
 
 /* Stalls are counted in ticks, not by the clock: a suspended machine must not look like a stalled handler. */
@@ -68,16 +66,16 @@ static void pause_over(uv_timer_t *timer)
 }
 
 /* Reports a fault to the log, the events and health, and delays the next start. Writes its new id to `id`. */
-static void note_fault(struct workers *pool, const char *what, char id[17])
+static void note_fault(struct workers *pool, const char *what, char id[LOG_ID_SIZE])
 {
-    uint64_t now_ms = net_turn_ms(pool->net), unique[] = {uv_hrtime(), net_wall_ms()};
+    uint64_t now_ms = net_turn_ms(pool->net);
     if (now_ms - pool->fault_ms > FAULT_MS) pool->faults_in_a_row = 0;
     uint64_t pause_ms = pool->faults_in_a_row > 0 ? (uint64_t)PAUSE_MS << (pool->faults_in_a_row - 1) : 0;
     if (pool->faults_in_a_row <= PAUSE_DOUBLINGS) pool->faults_in_a_row++;
     pool->faults++;
     pool->fault_ms = now_ms;
     uv_timer_start(&pool->pause, pause_over, pause_ms, 0);
-    snprintf(id, 17, "%016" PRIx64, hash_bytes(unique, sizeof unique));
+    log_new_id(id);
     snprintf(pool->fault, sizeof pool->fault, "%.100s (id %s)", what, id);
     log_write(LOG_LEVEL_ERROR, "app", "id %s: a worker %s", id, what);
     struct buffer data = {0};
@@ -161,6 +159,7 @@ static bool receive_loaded(struct worker *worker, bool loads, struct slice body)
         struct outline *outline = trial ? outline_new(body) : NULL;
         if (trial && outline == NULL) return false;
         if (trial) adopt(pool, outline);
+        if (!pool->app->api_failed) pool->load_error[0] = 0;
         worker->state = WORKER_SERVING;
         worker->quiet_ticks = 0;
         maintain_later(pool);
@@ -168,6 +167,8 @@ static bool receive_loaded(struct worker *worker, bool loads, struct slice body)
     }
     log_write(LOG_LEVEL_ERROR, "app", "%.*s: its routes are not served%s", shown(body), body.data,
               trial && pool->app->api_tried ? "; those of the last app are, until a restart" : "");
+    body = utf8_for_message(body, sizeof pool->load_error - 1);
+    snprintf(pool->load_error, sizeof pool->load_error, "%.*s", (int)body.size, body.data);
     if (trial) {
         pool->untried = false;
         server_api_failed(pool->server);
@@ -206,6 +207,7 @@ static bool receive(struct worker *worker, const struct link_head *head, struct 
     case LINK_RESPOND: return dispatch_response(worker, head->exchange, body);
     case LINK_SUBMIT:
     case LINK_RELAY: return dispatch_request(worker, head, body);
+    case LINK_WRITE: return dispatch_write(worker, head, body);
     case LINK_GET: return receive_get(worker, body);
     case LINK_FAULT: return receive_fault(worker, body);
     case LINK_LEAD: return tasks_ended(worker);
@@ -298,6 +300,7 @@ static void tick(uv_timer_t *timer)
     struct workers *pool = timer->data;
     for (struct worker **at = &pool->all, *worker; (worker = *at) != NULL;) {
         if (worker->state != WORKER_DEAD) check_progress(worker);
+        dispatch_tick(worker, TICKS);
         bool has_old_limits =
             worker->memory_max != pool->settings->api_memory_max || worker->files_max != pool->settings->api_files_max;
         if (worker->state == WORKER_SERVING && has_old_limits) retire(worker);
@@ -347,8 +350,9 @@ void workers_load(struct workers *pool, struct slice names)
     const struct slice bundle = buffer_slice(&pool->app->bundle);
     if (pool->trial != NULL) terminate(pool->trial);
     buffer_clear(&pool->newest);
+    pool->load_error[0] = 0;
     maintain_later(pool);
-    if (!bundle_file(bundle, "api.lua", &(struct slice){0})) {
+    if (!api_is_needed(bundle, names)) {
         adopt(pool, NULL);
     } else if (pool->settings->api_workers == 0) {
         log_write(LOG_LEVEL_WARN, "app",
@@ -455,7 +459,9 @@ void workers_limits(const struct workers *pool, struct limits *limits)
 void workers_add_problems(const struct workers *pool, struct health_report *report)
 {
     bool replaced = workers_report(pool).serving >= workers_wanted(pool) && !pool->app->api_failed;
-    if (pool->faults > 0 && net_turn_ms(pool->net) - pool->fault_ms <= FAULT_MS)
+    if (pool->load_error[0] != 0 && !replaced)
+        health_report_add(report, "worker", report->id, false, false, "cannot load api.lua: %s", pool->load_error);
+    else if (pool->faults > 0 && net_turn_ms(pool->net) - pool->fault_ms <= FAULT_MS)
         health_report_add(report, "worker", report->id, false, replaced, "had a worker that %s", pool->fault);
     else if (pool->app->api_failed && pool->settings->api_workers > 0)
         health_report_add(report, "worker", report->id, false, false, "cannot load api.lua: see its log");

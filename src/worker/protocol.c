@@ -66,7 +66,8 @@ bool link_read_submit(struct slice body, struct request *request, struct slice *
     struct mp_reader reader = mp_reader_of(body);
     return request->kind <= REQUEST_LIVE && request->consistency <= CONSISTENCY_STALE &&
            mp_check(body, &limits, NULL) == ERROR_OK && mp_read_array(&reader, &count) &&
-           (count == 2 || request->kind == REQUEST_SESSION) && mp_read_string(&reader, name);
+           (count == 2 || (count == 3 && request->kind != REQUEST_ADMIN) || request->kind == REQUEST_SESSION) &&
+           mp_read_string(&reader, name);
 }
 
 /* ---- HTTP: a row of msgpack values, and then the HTTP body ---- */
@@ -97,6 +98,7 @@ void link_write_request(struct buffer *out, const struct http_request *http)
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) mp_write_string(out, texts[i]);
     mp_write_u64(out, http->access->role);
     mp_write_u64(out, http->access->until_s);
+    mp_write_string(out, http->access->user);
     write_headers(out, http->headers, http->header_count);
 }
 
@@ -107,12 +109,13 @@ void link_read_request(struct slice bytes, struct link_request *request)
     struct mp_reader reader = mp_reader_of(bytes);
     struct slice name;
     uint64_t role = ROLE_UNSET;
+    *access = (struct access){0};
     *http = (struct http_request){.headers = request->headers, .access = access};
     bool whole = mp_read_string(&reader, &http->method) && mp_read_string(&reader, &http->path) &&
                  mp_read_string(&reader, &http->query) && mp_read_string(&reader, &http->address) &&
                  mp_read_string(&reader, &name) && slice_to_text(name, access->name, sizeof access->name) &&
                  mp_read_u64(&reader, &role) && mp_read_u64(&reader, &access->until_s) &&
-                 read_headers(&reader, request->headers, &http->header_count);
+                 mp_read_string(&reader, &access->user) && read_headers(&reader, request->headers, &http->header_count);
     assert(whole); /* the node has written these bytes */
     access->role = (enum role)role;
     http->body = rest_of(&reader);

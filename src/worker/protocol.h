@@ -19,6 +19,7 @@ enum link_type {
     /* to the worker    number       body */
     LINK_LOAD,  /*              struct link_setup; then the bundle, its fsm_names and the config as msgpack strings */
     LINK_SERVE, /* literals     an HTTP request */
+    LINK_AUTHENTICATE, /*       the same, for api.authenticate */
     LINK_CANCEL,
     LINK_REPLY, /* request id   the enum error_code of the reply, then its body */
     LINK_EVENT, /*              one value */
@@ -30,7 +31,8 @@ enum link_type {
     LINK_RESPOND, /*              an HTTP response */
     LINK_SUBMIT,  /* request id   the numbers of the request, then its body */
     LINK_RELAY,   /*              as for LINK_SUBMIT, but the reply is the HTTP response */
-    LINK_GET,     /*              "status", "members" or "config" */
+    LINK_WRITE,   /* request id   text for a stream of events. The reply comes when the client has taken it */
+    LINK_GET,     /*              "status", "members", "config" or "secret/NAME" */
     LINK_LOG,     /* level        text */
     LINK_TASKS,   /*              one value: `tasks` of the status */
     LINK_FAULT,   /*              what has happened, with a traceback. The node then kills the worker */

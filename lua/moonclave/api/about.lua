@@ -1,7 +1,8 @@
 -- Finds help for one of an app's commands or queries in its source: the comment above the function, and the fields of
 -- its arguments that it uses. Nothing is run. Fields are missed if the function passes its arguments on as a whole.
-local find, object = ...
-local FIELDS_MAX, COMMENT_MAX = 32, 2048
+-- `find(list, name)` returns a function's path, its first and last line, and its parameter; `files` has texts by path.
+local find, object, files = ...
+local FIELDS_MAX, COMMENT_MAX, LINE_MAX = 32, 2048, 200
 local split = {} -- the lines of each text, by its size: as a key, the text would be hashed again for each function
 
 local function lines_of(text)
@@ -13,10 +14,9 @@ local function lines_of(text)
   return split[#text]
 end
 
--- `text` is the file, and the function is in its lines `first` to `last`. `parameter` is the function's name for its
--- arguments, or nil.
-local function read(text, first, last, parameter)
-  local lines, comment, fields, seen, size = lines_of(text), {}, {}, {}, 0
+-- The function is in the lines `first` to `last` of a file. `parameter` is its name for its arguments, or nil.
+local function read(path, first, last, parameter)
+  local lines, comment, fields, seen, size = lines_of(files[path]), {}, {}, {}, 0
   last = math.min(last, #lines) -- the text may be of another version than the function
   for number = math.min(first - 1, last), 1, -1 do
     local words = lines[number]:match "^[ \t]*%-%-+ ?(.*)$"
@@ -40,17 +40,67 @@ local function names_of(declared)
   return names
 end
 
+-- Returns the parameters of a SELECT that callers give, in order. Quoted text and comments have none.
+local function parameters_of(sql)
+  local ENDS = { ["'"] = "'", ['"'] = '"', ["--"] = "\n", ["/*"] = "*/" }
+  local fields, seen, at = {}, { user = true }, 1
+  while at <= #sql do
+    local start, field = ENDS[sql:sub(at, at)] and sql:sub(at, at) or sql:sub(at, at + 1), sql:match("^:([%w_]+)", at)
+    if field and not seen[field] then fields[#fields + 1], seen[field] = field, true end
+    at = (ENDS[start] and (select(2, sql:find(ENDS[start], at + #start, true)) or #sql) or at) + 1
+  end
+  return fields
+end
+
+-- Returns the lines at which a workflow can wait, by "FILE:LINE". The rest of the source is not given away.
+local function waiting_lines()
+  local WAITS, found = { call = true, sleep = true, wait = true }, object()
+  for path, text in pairs(files) do
+    local is_own = path:find "%.lua$" and path ~= "api.lua" and not path:find "/moonclave/"
+    for number, line in ipairs(is_own and lines_of(text) or {}) do
+      for method in line:gmatch ":([%w_]+)" do
+        if WAITS[method] and utf8.len(line) then
+          local code = line:match "%S.*":match ".*%S"
+          found[path .. ":" .. number] = code:sub(1, (utf8.offset(code, LINE_MAX + 1) or 0) - 1)
+        end
+      end
+    end
+  end
+  return found
+end
+
+-- Returns the names under which the app uses moonclave.workflows, and the lines for those; or nil if there are none.
+local function workflows_of(queries)
+  local modules = {}
+  for _, name in ipairs(queries) do
+    local module = name:match "^(.+)%.list$"
+    if module and (find("queries", name) or ""):find "/moonclave/workflows/" then modules[#modules + 1] = module end
+  end
+  return modules[1] and { modules = modules, lines = waiting_lines() }
+end
+
 -- `names` is { commands = { NAME ... }, queries = { NAME ... } }. `types` has what the app declares, by NAME.
-return function(names, types)
-  local result = { about = object(), arguments = object(), types = types }
+-- `sql` is what fsm_sql returns, or nil. The help for a SELECT is its statement. `api` is what api/load.lua reports, or
+-- nil. The names that it closes to all clients are left out. Until it is known, the result has `roles_unknown`.
+return function(names, types, sql, api)
+  local roles = api and api.commands or {}
+  local result = { about = object(), arguments = object(), types = types, sql = sql,
+    workflows = workflows_of(names.queries) }
+  if not api and (files["api.lua"] or (names.modules or {}).needs_api) then result.roles_unknown = true end
   for kind, list in pairs { command = "commands", query = "queries" } do
-    local about, arguments = object(), object()
+    local open, about, arguments = {}, object(), object()
     for _, name in ipairs(names[list]) do
+      if roles[name] == "internal" then types[name] = nil else open[#open + 1] = name end
+    end
+    for _, name in ipairs(open) do
       local ok, comment, fields = pcall(function() return read(find(list, name)) end)
+      if sql and sql.queries[name] then
+        ok, comment, fields = true, sql.queries[name], parameters_of(sql.queries[name])
+      end
       about[name] = ok and comment or ""
       arguments[name] = types[name] and names_of(types[name]) or ok and fields or {}
     end
-    result[list], result.about[kind], result.arguments[kind] = names[list], about, arguments
+    result[list], result.about[kind], result.arguments[kind] = open, about, arguments
   end
   return result
 end

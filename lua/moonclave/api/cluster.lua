@@ -22,6 +22,11 @@ local cluster = { propose = native.propose, query = native.query, admin = native
 local RELAY = "local relay = ... return function(a, b, c) a, b = relay(a, b, c) return a, b end"
 cluster.relay = load(RELAY, "=cluster.relay")(native.relay)
 
+function cluster.sql(statement, arguments, options)
+  if type(statement) ~= "string" then error("cluster.sql: the first argument is a SELECT", 2) end
+  return native.sql("$sql", { sql = statement, arguments = arguments }, options)
+end
+
 for _, name in ipairs { "status", "members", "config" } do
   cluster[name] = function() return native.report(name) end
 end
@@ -29,6 +34,9 @@ end
 local library = native.library
 cluster.session = library "moonclave/api/session.lua"(native.propose_in_session, native.manage, native.means_retry,
   ERROR)
-library "moonclave/api/live.lua"(cluster, library "moonclave/client/live.lua"(), native.poll, ERROR, REJECTION)
+local live_queries = setmetatable({}, { __mode = "k" })
+library "moonclave/api/live.lua"(cluster, library "moonclave/client/live.lua"(), native.poll, ERROR, REJECTION,
+  live_queries)
+registry["moonclave.stream"] = library "moonclave/api/stream.lua"(native, live_queries)
 
 return cluster

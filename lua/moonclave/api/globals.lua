@@ -23,10 +23,10 @@ end
 
 local environment = setmetatable({}, { __index = _G, __newindex = assign, __pairs = function() return pairs(_G) end })
 
----Watches a file of the app. Returns its arguments, which may be the results of a searcher.
-function M.watch(chunk, ...)
-  if type(chunk) == "function" then debug.setupvalue(chunk, 1, environment) end
-  return chunk, ...
+---Watches a file of the app, unless it belongs to a rock. Takes and returns the results of a searcher.
+function M.watch(chunk, path)
+  if type(chunk) == "function" and not path:find "^lua_modules/" then debug.setupvalue(chunk, 1, environment) end
+  return chunk, path
 end
 
 ---From now on, handlers and tasks may set only these globals.

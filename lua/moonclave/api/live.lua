@@ -1,6 +1,6 @@
 -- cluster.live for api.lua. cluster.lua passes what it needs.
 -- luacheck: read globals null
-local cluster, iterator, poll, ERROR, REJECTION = ...
+local cluster, iterator, poll, ERROR, REJECTION, live_queries = ...
 
 local function typed(err) return setmetatable(err, err.code == "command_failed" and ERROR or REJECTION) end
 
@@ -12,6 +12,8 @@ function cluster.live(...)
     if type(value) ~= "number" or value <= 0 then error("timeout is a number of seconds", 2) end
   end
   if arguments == nil then arguments = {} end
-  return iterator(function(tag, seconds) return poll(name, arguments, tag or "", math.ceil(seconds * 1000)) end,
-    null, typed, options and options.timeout)
+  local function ask(tag, seconds) return poll(name, arguments, tag or "", math.ceil(seconds * 1000)) end
+  local results = iterator(ask, null, typed, options and options.timeout)
+  live_queries[results] = { name = name, arguments = arguments, timeout = options and options.timeout }
+  return results
 end

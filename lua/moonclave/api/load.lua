@@ -1,7 +1,9 @@
 -- Runs api.lua, checks the table that it returns, and gives its routes to the node (src/script/api/vm.c).
 -- distance(a, b) is the number of characters that differ; add("routes", pattern, handler) adds a route; search_app is
--- the searcher for the app's modules.
-local distance, add, add_tasks, search_app = ...
+-- the searcher for the app's modules; declare_secrets is from secrets.lua; has_file(module) looks in the app's files.
+local distance, add, add_tasks, search_app, declare_secrets, has_file = ...
+local authenticator = require "moonclave.api.authenticate"
+local cors_of = require "moonclave.api.cors"
 local globals = require "moonclave.api.globals"
 local log = require("moonclave.cluster").log
 local SEGMENTS_MAX = 16
@@ -13,7 +15,8 @@ local function fail(format, ...) error(format:format(...), 0) end
 local fields = { -- name, type, how many characters may be mistyped
   { "routes", "table", 2 }, { "access", "table", 2 }, { "generic", "boolean", 2 }, { "public", "boolean", 2 },
   { "on_event", "function", 2 }, { "start", "function", 1 }, { "stop", "function", 1 }, { "globals", "table", 0 },
-  { "tasks", "table", 0 },
+  { "tasks", "table", 0 }, { "cors", "table", 0 }, { "secrets", "table", 1 }, { "authenticate", "function", 3 },
+  { "require_key", "table", 3 }, { "require_key", "boolean", 3 },
 }
 
 -- Nothing would read a mistyped field. Other unknown fields may be the app's own: they only get a warning.
@@ -27,7 +30,43 @@ local function check_field(name, value)
   if name == "arguments" then fail "api.lua: an api has no `arguments`: declare them in fsm.lua" end
   if meant then fail("api.lua: an api has no `%s`: it has `%s`", name, meant) end
   log("warn", ("api.lua: nothing reads `%s`: an api has routes, tasks, start, stop, on_event, globals, access, "
-    .. "generic and public"):format(name))
+    .. "authenticate, generic, public, require_key, cors and secrets"):format(name))
+end
+
+-- ---- idempotency keys ----
+
+local READING = { GET = true, HEAD = true, OPTIONS = true }
+
+-- Returns the set of the commands and routes that need an Idempotency-Key, or nil; [""] is for all commands. `commands`
+-- lists the app's commands, or is nil if they are not known.
+local function keyed_of(api, commands)
+  local listed, routes, keyed = api.require_key, api.routes or {}, {}
+  if not listed then return nil end
+  if listed == true then
+    for pattern in pairs(routes) do keyed[pattern] = not READING[tostring(pattern):match "^%u+"] or nil end
+    keyed[""] = true
+    return keyed
+  end
+  local known = {}
+  for _, name in ipairs(commands or {}) do known[name] = true end
+  for position, name in pairs(type(listed) == "table" and listed or { false }) do
+    if math.type(position) ~= "integer" or type(name) ~= "string" then
+      fail 'api.require_key is true, or a list of commands and routes, as in { "pay", "POST /orders" }'
+    elseif commands and not known[name] and not routes[name] then
+      fail("api.lua: api.require_key names `%s`, but the app has no such command or route: correct or remove it", name)
+    end
+    keyed[name] = true
+  end
+  return keyed
+end
+
+-- The node does the same for commands that a client calls by name (src/server/http/routes.c).
+local function requiring_key(handler)
+  return function(request)
+    if (request.headers["idempotency-key"] or "") ~= "" then return handler(request) end
+    error { code = "bad_request", message = "this route needs the header Idempotency-Key: send a new random text, "
+      .. "such as a UUID, and the same one in each retry" }
+  end
 end
 
 -- ---- routes ----
@@ -65,7 +104,7 @@ local function precedence(pattern)
 end
 
 -- Tables have no order: the patterns are sorted, and of several mistakes the first by its text is reported.
-local function add_routes(routes)
+local function add_routes(routes, keyed)
   local patterns, mistakes, same = {}, {}, {}
   local function report(format, ...) mistakes[#mistakes + 1] = format:format(...) end
   for pattern, handler in pairs(routes) do
@@ -88,7 +127,9 @@ local function add_routes(routes)
   table.sort(mistakes)
   if mistakes[1] then fail("api.lua: %s", mistakes[1]) end
   table.sort(patterns, function(a, b) return precedence(a) < precedence(b) end)
-  for _, pattern in ipairs(patterns) do add("routes", pattern, routes[pattern]) end
+  for _, pattern in ipairs(patterns) do
+    add("routes", pattern, keyed[pattern] and requiring_key(routes[pattern]) or routes[pattern])
+  end
 end
 
 -- Returns where each handler is defined, for openapi.lua: the file, the first and last line, and the name of its
@@ -105,7 +146,7 @@ end
 
 -- ---- who may do what ----
 
-local ROLES = { read = true, write = true, operate = true, admin = true }
+local ROLES = { user = true, internal = true, read = true, write = true, operate = true, admin = true }
 
 -- Refuses a name that the app lacks, because a rule for it would protect nothing. `names` has the lists `commands` and
 -- `queries`.
@@ -127,10 +168,14 @@ end
 -- `public`, the app's routes are for everybody, and its handlers check request.identity.
 local function access_of(api, names)
   local needed, listed = { commands = {}, public = api.public == true }, {}
+  needed.authenticates = api.authenticate ~= nil
   for name, role in pairs(api.access or {}) do
     if type(name) ~= "string" or not ROLES[role] then
       fail('api.access names a role for a command or query, as in { put = "write" }: a role is read, write, operate or '
-        .. "admin")
+        .. "admin, or else user or internal")
+    end
+    if role == "user" and not needed.authenticates then
+      fail('api.access opens `%s` to users, but the app has no api.authenticate to identify them', name)
     end
     needed.commands[name], listed[#listed + 1] = role, name
   end
@@ -148,16 +193,15 @@ local function check_unchanged(before, after)
   if not same then fail "api.lua: start() changes api.access, api.generic or api.public: set them outside start()" end
 end
 
--- Runs api.lua and its start(config). `names` has the app's commands and queries, or is nil if they are not known.
+-- Runs api.lua and its start(config). `names` has the app's commands, queries and modules, or is nil if they are not
+-- known.
 -- Returns who may do what, and the api's functions stop and on_event.
 return function(config, names)
   table.insert(package.searchers, 2, function(name) return globals.watch(search_app(name)) end)
-  local api = globals.watch((search_app "api"))()
+  local api = {}
+  if has_file "api" then api = globals.watch(search_app "api")("api", "api.lua") end
   if type(api) ~= "table" then fail("api.lua must return a table, not a %s", type(api)) end
-  for name, value in pairs(api) do
-    if type(name) == "string" then check_field(name, value) end
-  end
-  for _, name in pairs { "routes", "tasks", "access", "globals" } do
+  for _, name in pairs { "routes", "tasks", "access", "globals", "secrets" } do
     local kind = type(api[name])
     if kind ~= "nil" and kind ~= "table" then fail("api.%s must be a table, not a %s", name, kind) end
   end
@@ -165,15 +209,27 @@ return function(config, names)
     local kind = type(api[name])
     if kind ~= "nil" and kind ~= "boolean" then fail("api.%s must be true or false, not a %s", name, kind) end
   end
-  add_routes(api.routes or {})
+  local read = names and names.modules and require "moonclave.api.modules"(api, names.modules.list) or {}
+  for name, value in pairs(api) do
+    if type(name) == "string" and not read[name] then check_field(name, value) end
+  end
+  local require_key, keyed = api.require_key, keyed_of(api, names and names.commands)
+  add_routes(api.routes or {}, keyed or {})
   add_tasks(api.tasks or {})
-  for _, name in pairs { "stop", "on_event", "start" } do
+  for _, name in pairs { "stop", "on_event", "start", "authenticate" } do
     if api[name] ~= nil and type(api[name]) ~= "function" then fail("api.%s is not a function", name) end
   end
   local access = access_of(api, names)
   access.routes = definitions_of(api.routes or {})
+  access.cors = cors_of(api.cors)
+  access.keyed = keyed
+  declare_secrets(api.secrets or {})
   local stop, on_event = api.stop, api.on_event
+  local authenticate = api.authenticate
+  if authenticate then add("authenticate", "function api.authenticate", authenticator(authenticate)) end
   if api.start then api.start(config) end
+  if api.authenticate ~= authenticate then fail "api.lua: start() changes api.authenticate: set it outside start()" end
+  if api.require_key ~= require_key then fail "api.lua: start() changes api.require_key: set it outside start()" end
   check_unchanged(access, access_of(api))
   globals.restrict(api.globals or {})
   return access, stop, on_event

@@ -5,14 +5,38 @@
 local object, about, hash, app, files, api, errors, dispatches = ...
 api = api or { commands = {}, routes = {} }
 
-local RANKS = { read = 1, write = 2, operate = 3, admin = 4 }
+local RANKS = { user = 0, read = 1, write = 2, operate = 3, admin = 4, internal = 5 }
 -- The methods that OpenAPI knows, and whether a request may have a body.
 local METHODS = { get = false, head = false, options = false, trace = false, delete = false, patch = true, post = true,
   put = true }
 local ANY, STRING = object(), { type = "string" }
 local SCHEMAS = { any = ANY, string = STRING, boolean = { type = "boolean" }, number = { type = "number" },
-  integer = { type = "integer", format = "int64" },
+  integer = { type = "integer", format = "int64" }, list = { type = "array" },
   table = { oneOf = { { type = "object", additionalProperties = true }, { type = "array", items = ANY } } } }
+local ROWS = { type = "array", items = { type = "object", additionalProperties = true } }
+local BOUNDS = { string = { "minLength", "maxLength" }, list = { "minItems", "maxItems" } }
+
+-- Returns the schema for a declaration in its long form (../arguments.lua).
+local function schema_of(declared)
+  local schema, bounds = object(), BOUNDS[declared.type] or { "minimum", "maximum" }
+  if declared.fields then
+    local required = {}
+    schema.type, schema.properties, schema.additionalProperties = "object", object(), false
+    for name, field in pairs(declared.fields) do
+      schema.properties[name] = schema_of(field)
+      if field.required then required[#required + 1] = name end
+    end
+    table.sort(required)
+    schema.required = required[1] and required
+  else
+    for key, value in pairs(SCHEMAS[declared.type]) do schema[key] = value end
+  end
+  schema[bounds[1]], schema[bounds[2]] = declared.min, declared.max
+  schema.enum, schema.items = declared.one_of, declared.items and schema_of(declared.items)
+  schema.default = declared.default
+  if declared.fields and declared.default then object(declared.default) end -- Lua's empty table is a list
+  return schema
+end
 
 local function parameter(location, name, description, schema)
   return { ["in"] = location, name = name, description = description, schema = schema or STRING,
@@ -30,6 +54,15 @@ local PARAMETERS = {
 }
 
 local function shared(name) return { ["$ref"] = "#/components/parameters/" .. name } end
+
+local keyed = api.keyed or {} -- from api.require_key; [""] is for all commands
+local function key_parameter(required)
+  if not required then return shared "key" end
+  local key = parameter("header", PARAMETERS.key.name, PARAMETERS.key.description)
+  key.required = true
+  return key
+end
+
 local function json(schema) return { ["application/json"] = { schema = schema } } end
 local function escaped(text) return (text:gsub("[^%w._~-]", function(c) return ("%%%02X"):format(c:byte()) end)) end
 
@@ -62,17 +95,19 @@ end
 -- Queries are described with POST, too: JSON keeps the types of arguments, and a URL does not.
 local function add_call(kind, tag, name, role, parameters)
   local declared, properties = app.types[name], object()
-  for _, field in ipairs(app.arguments[kind][name]) do
-    properties[field] = SCHEMAS[declared and declared[field] or "any"]
-  end
+  for _, field in ipairs(app.arguments[kind][name]) do properties[field] = ANY end
   for _, raised in pairs(dispatches[name] and api.commands or { api.commands[name], api.commands[""] }) do
     if RANKS[raised] > RANKS[role] then role = raised end
   end
+  if role == "internal" then return end
+  if api.commands[name] == "user" and not dispatches[name] then role = "user" end
   local path = ("/v1/%s/%s"):format(kind, escaped(name))
-  local operation = add("post", path, tag, name, app.about[kind][name], role, json(ANY))
-  local schema = { type = "object", properties = properties, additionalProperties = not declared }
+  local result = app.sql and app.sql.queries[name] and ROWS or ANY
+  local operation = add("post", path, tag, name, app.about[kind][name], role, json(result))
+  local schema = declared and schema_of { fields = declared }
+    or next(properties) and { type = "object", properties = properties, additionalProperties = true } or ANY
   operation.parameters = parameters
-  operation.requestBody = { content = json((declared or next(properties)) and schema or ANY) }
+  operation.requestBody = { content = json(schema), required = schema.required and true }
 end
 
 -- OpenAPI forbids two paths that differ only in the names of their parameters: the first names are used for both.
@@ -97,7 +132,7 @@ local function add_route(pattern, comment, query, request)
   local operation = add(method, path, "routes", name, comment, role, { ["*/*"] = { schema = ANY } })
   for field in path:gmatch "{(.-)}" do parameters[#parameters + 1] = parameter("path", field) end
   for _, field in ipairs(query) do parameters[#parameters + 1] = parameter("query", field) end
-  if not reads then parameters[#parameters + 1] = shared "key" end
+  if not reads then parameters[#parameters + 1] = key_parameter(keyed[pattern]) end
   operation.parameters = parameters
   if not METHODS[method] then return end
   operation.requestBody = { content = json(ANY) }
@@ -113,9 +148,9 @@ local function add_routes()
   -- about.lua reads each handler twice: as a command for `request.NAME`, as a query for `request.query.NAME`.
   local function find(list, pattern)
     local file, first, last, name = table.unpack(api.routes[pattern])
-    return files[file], first, last, name and name:match "^[%w_]+" .. (list == "queries" and "%.query" or "")
+    return file, first, last, name and name:match "^[%w_]+" .. (list == "queries" and "%.query" or "")
   end
-  local found = about(find, object)({ commands = patterns, queries = patterns }, {})
+  local found = about(find, object, files)({ commands = patterns, queries = patterns }, {})
   for _, pattern in ipairs(patterns) do
     add_route(pattern, found.about.query[pattern], found.arguments.query[pattern], found.arguments.command[pattern])
   end
@@ -133,7 +168,7 @@ local function failure_schema()
 end
 
 for _, name in ipairs(app.commands) do
-  add_call("command", "commands", name, "write", { shared "key", shared "timeout" })
+  add_call("command", "commands", name, "write", { key_parameter(keyed[name] or keyed[""]), shared "timeout" })
 end
 for _, name in ipairs(app.queries) do
   add_call("query", "queries", name, "read", { shared "consistency", shared "timeout", shared "wait", shared "after" })

@@ -9,7 +9,14 @@ local registry, loaded = debug.getregistry(), package.loaded
 -- The C code finds these by their names (src/script/api/internal.h).
 local parked = setmetatable({}, { __mode = "k" })
 registry["moonclave.parked"] = parked
-registry["moonclave.request"] = { __name = "moonclave.request", __index = { json = native.json } }
+
+-- The cookies of a request are parsed when they are first read.
+local cookies, request_methods = library "moonclave/api/cookies.lua"(), { json = native.json }
+registry["moonclave.request"] = { __name = "moonclave.request", __index = function(request, name)
+  if name ~= "cookies" then return request_methods[name] end
+  request.cookies = cookies.parse(request.headers.cookie)
+  return request.cookies
+end }
 
 -- ---- errors ----
 
@@ -29,19 +36,36 @@ end
 -- ---- globals ----
 
 moonclave = { object = native.object, array = native.array, null = native.null, key = native.key, unkey = native.unkey }
+local secrets = library "moonclave/api/secrets.lua"(native.report)
+moonclave.cookie, moonclave.secret = cookies.format, secrets.get
 null, sleep = native.null, native.sleep
+
+function moonclave.spawn(body)
+  if type(body) ~= "function" then error("moonclave.spawn takes a function", 2) end
+  local caller = {}
+  native.suspend(caller, function()
+    native.wake(caller[1])
+    local fine, trace = xpcall(body, function(err) return debug.traceback(registry["moonclave.to_text"](err), 2) end)
+    if not fine then native.log("error", "a function of moonclave.spawn failed: " .. trace:gsub("\n\t?", " | ")) end
+  end)
+end
 
 function print(...) native.log("info", ...) end
 
 os.exit, os.setlocale = nil, nil -- they would affect all handlers
 
+local open_file = io.open -- the app may replace it
+function native.random(size)
+  local entropy <close> = assert(open_file("/dev/urandom", "rb"))
+  entropy:setvbuf "no"
+  return assert(entropy:read(size))
+end
+
 -- Lua seeds math.random with the second and an address. Where addresses are not randomized, workers that start
 -- together would draw the same numbers.
-do
-  local entropy <close> = assert(io.open("/dev/urandom", "rb"))
-  local first, second = string.unpack("i8i8", entropy:read(16))
-  math.randomseed(first, second)
-end
+math.randomseed(string.unpack("i8i8", native.random(16)))
+
+if native.is_simulated then library "moonclave/api/simulated.lua"(native) end
 
 -- ---- coroutines ----
 
@@ -75,6 +99,8 @@ end
 
 loaded["moonclave.cluster"] = library "moonclave/api/cluster.lua"(native, error_text)
 loaded["moonclave.http"] = library "moonclave/api/http.lua"(native.fetch, native.json, error_text)
+package.preload["moonclave.crypto"] = function() return library "moonclave/api/crypto.lua"(native) end
+package.preload["moonclave.jwt"] = function() return library "moonclave/api/jwt/tokens.lua"(native, cookies) end
 
 local searchers, compile = package.searchers, load
 
@@ -89,9 +115,12 @@ for i = #searchers - 1, #searchers do
   end
 end
 
+local NO_MODULE = "no file '%s.lua' in the app: add it, or run `luarocks --lua-version 5.4 --tree lua_modules install "
+  .. "ROCK` in the app's folder. A module in C is not deployed: install it on every node"
+
 local function search_app(name)
   local path, text = native.find(name)
-  if not path then return ("no file '%s.lua' in the app"):format((name:gsub("%.", "/"))) end
+  if not path then return NO_MODULE:format((name:gsub("%.", "/"))) end
   local chunk, problem = compile(text, "@" .. path, "t")
   return chunk or error(problem, 0), path
 end
@@ -103,4 +132,6 @@ local function turn()
 end
 
 local add_tasks = library "moonclave/api/tasks.lua"(native.add, native.report_tasks)
-return library "moonclave/api/load.lua"(native.distance, native.add, add_tasks, search_app), turn
+loaded["moonclave.api.authenticate"] = library "moonclave/api/authenticate.lua"(native.pack, native.log)
+local load_api = library "moonclave/api/load.lua"
+return load_api(native.distance, native.add, add_tasks, search_app, secrets.declare, native.find), turn

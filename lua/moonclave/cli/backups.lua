@@ -28,8 +28,9 @@ end
 function M.items(about) return ("%d item%s"):format(about.items, about.items == 1 and "" or "s") end
 
 -- Returns a progress bar, which is shown through cluster:wait_text. Call it with the number of bytes that are done.
--- Closing it clears its line.
-function M.progress(cluster, what, total)
+-- Closing it clears its line. For another unit than bytes, `format` turns an amount into a text.
+function M.progress(cluster, what, total, format)
+  format = format or M.bytes
   local began, drawn = channel.clock(), -math.huge
   return setmetatable({}, {
     __call = function(_, done)
@@ -39,8 +40,8 @@ function M.progress(cluster, what, total)
       local part = total > 0 and math.min(done / total, 1) or 0
       local bar = ("#"):rep(math.floor(part * BAR))
       bar = bar .. ("."):rep(BAR - #bar)
-      cluster:wait_text(("%s %s %3.0f%%  %s of %s  %s/s"):format(what, bar, part * 100, M.bytes(done), M.bytes(total),
-        M.bytes(math.floor(done / math.max(now - began, 0.001)))))
+      cluster:wait_text(("%s %s %3.0f%%  %s of %s  %s/s"):format(what, bar, part * 100, format(done), format(total),
+        format(math.floor(done / math.max(now - began, 0.001)))))
     end,
     __close = function() cluster:wait_text(nil) end,
   })
@@ -56,8 +57,8 @@ function M.history(reader)
 end
 
 -- Checks the whole backup after its last byte. Returns what is in it; or nil, an error code and a text.
-function M.finish(reader)
-  local about, code, text = reader:finish()
+function M.finish(reader, without_rows)
+  local about, code, text = reader:finish(without_rows)
   if not about then return nil, code, text end
   about.members = {}
   for i, server in ipairs(about.servers) do
@@ -72,9 +73,18 @@ function M.finish(reader)
     "its history is damaged or cut short; the bytes before it are a complete backup" or "there are bytes after its end")
 end
 
+-- Returns the path that a finished file is renamed to. A rename would replace a link, a device or a pipe itself.
+local function destination(path)
+  if program.is_special(path) then
+    fail("usage", "%s is not a regular file: name one, or give - to write to stdout", path)
+  end
+  return program.path(path) or path
+end
+
 -- Opens a backup file for writing; "-" is standard output. The file is called PATH.partial until keep() has made it
 -- durable. It is removed if it is closed before that, or if a signal ends the program.
 function M.create(path)
+  path = path == "-" and path or destination(path)
   local partial, file = path ~= "-" and path .. ".partial" or nil, io.stdout
   local function check(name, done, why, number)
     if done then return done end
@@ -113,19 +123,26 @@ end
 
 -- Fetches a node's current state. Returns the reader that holds it, a description of it, and its size in bytes.
 -- `options` has `what` (the text of the progress bar), `consistency`, `timeout` (seconds until the node begins), and
--- `keep(bytes)`, which is called for each checked piece.
+-- `keep(bytes)`, which is called for each checked piece. With `stream(data)`, that gets the data of each piece, the
+-- reader holds nothing, and the description has only the index. `begin(index)` is called before the first piece.
+-- The rows of SQL tables come only with `tables = true`; `rows(bytes)` then gets the pieces of their file.
 function M.fetch(cluster, options)
   local node, timeout = M.one_node(cluster), options.timeout or 60
-  local opened = node:call("backup/open", { channel.null,
+  local opened = node:call("backup/open", { { tables = options.tables or false },
     { consistency = options.consistency or "linearizable", timeout = timeout } }, timeout + 2)
-  local reader, done = archive.reader(), 0
+  local reader, done = archive.reader(options.stream), 0
+  if options.begin then options.begin(opened.index) end
   local progress <close> = M.progress(cluster, options.what, opened.bytes)
   while true do
     local bytes = node:call("backup/read", nil, PIECE_S)
     local valid, code, text = reader:feed(bytes)
-    if valid and bytes == "" then valid, code, text = M.finish(reader) end
+    if valid and options.rows and code ~= "" then options.rows(code) end
+    if valid and bytes == "" then
+      valid, code, text = (options.stream and reader.finish or M.finish)(reader, not options.tables)
+    end
     if not valid then fail(code, "what the node sent is damaged: %s", text) end
-    if bytes == "" then return reader, valid, done end
+    if bytes == "" then return reader, options.stream and opened or valid, done end
+    if options.stream then options.stream(valid) end
     if options.keep then options.keep(bytes) end
     done = done + #bytes
     progress(done)
@@ -153,13 +170,18 @@ function M.each_piece(cluster, what, path, take)
   if path ~= "-" then file:close() end
 end
 
--- Reads a backup from a file. Returns the reader that holds it, and a description of it.
-function M.read(cluster, path)
+-- Reads a backup from a file. Returns the reader that holds it, and a description of it. `tables` is nil, or a file
+-- from M.create, which gets the SQL tables. With `without_rows`, the file need not have them.
+function M.read(cluster, path, tables, without_rows)
   local reader, about = archive.reader(), nil
   M.each_piece(cluster, "checking", path, function(bytes)
-    if bytes then return reader:feed(bytes) end
+    if bytes then
+      local data, rows, text = reader:feed(bytes)
+      if data and tables then tables:write(rows) end
+      return data, rows, text
+    end
     local code, text
-    about, code, text = M.finish(reader)
+    about, code, text = M.finish(reader, without_rows)
     return about, code, text
   end)
   return reader, about
@@ -177,9 +199,13 @@ local function changed_settings(settings)
   return list[1] and table.concat(list, ", ") or "the defaults"
 end
 
--- Describes a backup file for `--verify`, as a table and as text.
-function M.verify(cluster, path)
-  local reader <close>, about = M.read(cluster, path)
+-- Describes a backup file for `--verify`, as a table and as text. With `tables_path`, also writes its SQL tables
+-- there.
+function M.verify(cluster, path, tables_path)
+  local tables <close> = tables_path and M.create(tables_path)
+  local reader <close>, about = M.read(cluster, path, tables)
+  if tables and not about.tables then fail("not_found", "%s: its app has no SQL tables", path) end
+  if tables then tables:keep() end
   local app, files, members = reader:system(), 0, {}
   for _ in pairs((fsm.files(app.bundle))) do files = files + 1 end
   for i, member in ipairs(about.members) do
@@ -195,7 +221,8 @@ function M.verify(cluster, path)
     ("app       %s, %d file%s%s"):format(about.app, files, files == 1 and "" or "s",
       app.error and ", which does not load: " .. app.error or ""),
     ("state     %s, hash %s"):format(M.items(about), about.state_hash),
-    "data      " .. M.bytes(about.bytes),
+    "data      " .. M.bytes(about.bytes) .. (about.tables and ", and SQL tables of " .. M.bytes(about.tables) or "") ..
+      (tables and ", written to " .. tables_path or ""),
     ("sessions  %d open, %d idempotency keys"):format(about.sessions, about.keys),
     "settings  " .. changed_settings(about.settings),
     "members   " .. table.concat(members, ", "),

@@ -160,12 +160,12 @@ function M.ask(client, call, deadline)
 end
 
 -- Sends a request without effect to all these addresses at once, without retries. Returns the answers in the order of
--- the addresses: { result, err, seconds }.
-function M.ask_each(client, addresses, method, deadline)
+-- the addresses: { result, err, seconds }. `params` are packed, or nil.
+function M.ask_each(client, addresses, method, deadline, params)
   local requests, answers = {}, {}
   for i, address in ipairs(addresses) do
     local connection, why = client:connection(address, deadline)
-    requests[i] = { method = method, params = "\x90", connection = connection, began = channel.clock(),
+    requests[i] = { method = method, params = params or "\x90", connection = connection, began = channel.clock(),
       done = not connection, why = why }
     if connection then connection:submit(requests[i]) end
   end

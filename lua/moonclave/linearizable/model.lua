@@ -30,6 +30,7 @@ local M = {}
 ---@field kind? "command"|"query"   default "command"; a query changes nothing
 ---@field name? string
 ---@field arguments? any
+---@field user? table  its ctx.user
 ---@field result? any
 ---@field error? any                the service refused, and changed nothing
 ---@field outcome? "ok"|"failed"|"unknown"  default: "ok" with a `returned`, else "unknown"; "failed": not done
@@ -50,6 +51,7 @@ local function describe(model, op)
     text = tostring(model.describe(op))
   else
     text = ("%s %s"):format(op.name or op.kind, values.show(op.arguments == nil and {} or op.arguments, 60))
+    if op.user then text = ("%s as %s"):format(text, op.user.id) end
   end
   local answer = op.unknown and "unknown" or op.error ~= nil and "error " .. values.show(op.error, 60)
     or values.show(op.result, 60)
@@ -218,7 +220,7 @@ end
 local function elder_twins(unknown)
   local last, elder = {}, {}
   for i, op in ipairs(unknown) do
-    local text = tostring(op.name) .. values.text(op.arguments)
+    local text = tostring(op.name) .. values.text(op.arguments) .. (op.user and values.text(op.user) or "")
     elder[i], last[text] = last[text], i
   end
   return elder

@@ -99,6 +99,16 @@ function cluster.session(options) end
 ---@return moonclave.error? err
 function cluster.query(query, arguments, options) end
 
+---Runs a SELECT on the tables of fsm.sql, and waits for its rows. Only within a handler or a task. Never build the
+---statement from what a client has sent: pass that in `arguments`.
+---@async
+---@param statement string
+---@param arguments? table   the values of its parameters: by name for `:name`, or a list for `?`
+---@param options? moonclave.query_options
+---@return table<string, any>[]? rows  a column that is NULL is left out
+---@return moonclave.error? err
+function cluster.sql(statement, arguments, options) end
+
 ---Iterates over the results of a query: the first at once, then each that differs. A nil result is `null`; a refusal
 ---by the query is `null, err`. Other errors are raised, `unavailable` after three times request_timeout_ms.
 ---@async
@@ -153,7 +163,8 @@ function cluster.members() end
 ---@return { applied_index: integer, id: string, settings: table<string, moonclave.setting> }
 function cluster.config() end
 
----Writes a line to the node's log, with the values separated by spaces.
+---Writes a line to the node's log, with the values separated by spaces, and tables as `log` in fsm.lua writes them.
+---`print` does the same at the level info.
 ---@param level "debug"|"info"|"warn"|"error"
 ---@param ... any
 function cluster.log(level, ...) end

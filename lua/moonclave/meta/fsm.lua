@@ -4,15 +4,17 @@
 ## In fsm.lua
 
 The state machine runs in a sandbox, so that every node computes the same result. It has no files, network, wall clock
-or coroutines. `require` loads the app's own files, while the app loads. The sandbox has these parts of Lua 5.4:
+or coroutines. `require` loads the app's files and [its rocks](libraries.md). The sandbox has these parts of Lua 5.4:
 
-- globals: `_G _VERSION assert error getmetatable ipairs load next pairs pcall rawequal rawget rawlen rawset require
-  select setmetatable tonumber tostring type xpcall`
+- globals: `_G _VERSION assert error getmetatable ipairs load next pairs pcall print rawequal rawget rawlen rawset
+  require select setmetatable tonumber tostring type xpcall`
 - string: `byte char find format gmatch gsub len lower match pack packsize rep reverse sub unpack upper`
 - table: `concat insert move pack remove sort unpack`
 - math: `abs acos asin atan ceil cos deg exp floor fmod huge log max maxinteger min mininteger modf pi rad random sin
   sqrt tan tointeger type ult`
 - utf8: `char charpattern codepoint codes len offset`
+- os: `date time`
+- debug: `getinfo traceback`
 - package: `config`
 ]]
 
@@ -32,18 +34,44 @@ or coroutines. `require` loads the app's own files, while the app loads. The san
 ---
 ---`arguments` declares the arguments of commands and queries: `{ range = { from = "integer", to = "integer" } }`. Other
 ---names and types are then refused (bad_request), and text is converted to a number or boolean: `?from=10` gives 10.
----All arguments are optional; null counts as absent, unless the type is "any". Arguments that are not declared are not
----checked.
+---A table in place of a type says more: see moonclave.argument. Null counts as absent, unless the type is "any". The
+---arguments of a command or query that is not listed are not checked.
 ---@class moonclave.fsm
 ---@field version? integer                                                      of the code and its state; default 0
 ---@field migrate? fun(state: table, from_version: integer, ctx: moonclave.context): table  converts the state
 ---@field init? fun(config: table, ctx: moonclave.context): table                the first state
 ---@field commands? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any, any>
 ---@field queries? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any, any>
----@field arguments? table<string, table<string, moonclave.type>>              of commands and queries
+---@field arguments? table<string, table<string, moonclave.type|moonclave.argument>>  of commands and queries
 ---@field redis? table<string, "command"|"query"|table>  the names that the Redis port serves: `moonclave help redis`
+---@field sql? moonclave.sql  tables on disk, and the SELECTs that read them: `moonclave help guide/sql`
+---@field on_deploy? fun(state: table, ctx: moonclave.context): any, any  in an app with [modules](modules.md): runs
+---after init and in each deploy, which it may refuse
 
----@alias moonclave.type "any"|"boolean"|"integer"|"number"|"string"|"table"
+---`fsm.sql`: tables that commands write with `ctx.sql`, and that only SELECTs read.
+---@class moonclave.sql
+---@field tables table<string, moonclave.sql_table>  by name, in lower case
+---@field queries? table<string, string>  SELECTs by name, which are served as queries; `:name` is an argument
+
+---A table of `fsm.sql`. Each row also has `_index` and `_number`, which say where in the log it was written.
+---@class moonclave.sql_table
+---@field columns table<string, string>  "boolean", "bytes", "integer", "number" or "string"; "string?" may be missing
+---@field key string[]        the columns that identify a row: integers and strings
+---@field indexes? string[][]  more orders in which SELECTs find rows quickly
+---@field keep_ms? integer    a row is deleted so long after it was last written
+
+---@alias moonclave.type "any"|"boolean"|"integer"|"list"|"number"|"string"|"table"
+
+---One argument in `fsm.arguments`: `{ type = "integer", default = 10, min = 1, max = 100 }`.
+---@class moonclave.argument
+---@field type moonclave.type
+---@field required? boolean  a call without it is refused
+---@field default? any       its value if a call has none
+---@field min? number        the lowest number, or the least characters of a string or items of a list
+---@field max? number        the highest number, or the most characters or items
+---@field one_of? (string|integer)[]  the only values of a string or an integer
+---@field fields? table<string, moonclave.type|moonclave.argument>  of a table; other names are refused
+---@field items? moonclave.type|moonclave.argument                  what each item of a list must be
 
 ---The entry that is being applied: the same on every node.
 ---
@@ -59,6 +87,7 @@ or coroutines. `require` loads the app's own files, while the app loads. The san
 ---@field term integer   grows with each new leader
 ---@field time integer   milliseconds since 1970
 ---@field session integer  0: no session
+---@field user? moonclave.user  a copy of the caller, from api.authenticate; nil for tokens, timers and tasks
 ---@field due? integer    in a timer's command: the time for which the timer was set; nil if a client calls the command
 ---@field timer? integer  in a timer's command: the timer's id
 ---@field denied? table<string, true>  in a Redis command with `dispatches`: the names that its client may not call
@@ -102,6 +131,22 @@ function ctx.publish(channel, message) end
 ---@param percent integer  how far above the limit the state may then be, from 0 to 100
 function ctx.overdraw(percent) end
 
+ctx.sql = {}
+
+---Inserts a row into a table of `fsm.sql`, or replaces the row that has its key, if the command commits. A wrong type,
+---an unknown column or a missing value raises an error. Also for init and migrate.
+---@param table string
+---@param row table<string, any>  the values by column
+function ctx.sql.put(table, row) end
+
+---Deletes the row that has this key, if there is one and the command commits. With `range`, `key` has only the first
+---columns of the key, and all rows that begin so are deleted. `from` and `to` are then the lowest and the highest value
+---of the next column, and `{}` stands for all values.
+---@param table string
+---@param key table<string, string|integer>
+---@param range? { from: string|integer?, to: string|integer? }
+function ctx.sql.delete(table, key, range) end
+
 ---Like math.random, seeded by the entry.
 ---@overload fun(): number
 ---@param m integer
@@ -139,6 +184,44 @@ function moonclave.object(table) end
 ---@param table? T
 ---@return T
 function moonclave.array(table) end
+
+---Works like xpcall. If `f` raises, all its changes are undone: those of the state, of expiries, timers and rows, and
+---its ctx.publish. The handler runs before that. Variables keep their values. Savepoints may be nested.
+---To put a value back costs as much as to write it.
+---@param f function
+---@param handler fun(err: any): any
+---@param ... any  the arguments of f
+---@return boolean returned
+---@return any ...  the results of f, or of the handler
+function moonclave.savepoint(f, handler, ...) end
+
+---A savepoint with a limit of its own. If `f` takes more steps or overflows the stack, it is undone, and the results
+---are false and a message, without the handler. The steps count for the command, whose own limits are never caught.
+---@param steps integer  at least 1000
+---@param f function
+---@param handler fun(err: any): any
+---@param ... any  the arguments of f
+---@return boolean returned
+---@return any ...
+function moonclave.limited(steps, f, handler, ...) end
+
+---Works like xpcall, but returns nil if `f` was ended by moonclave.stop. It undoes nothing.
+---@param f function
+---@param handler fun(err: any): any
+---@param ... any  the arguments of f
+---@return boolean? returned
+---@return any ...
+function moonclave.stoppable(f, handler, ...) end
+
+---Ends the innermost moonclave.stoppable. No pcall or xpcall in between catches that, and no handler is called.
+---Savepoints in between are undone, and to-be-closed variables are closed.
+function moonclave.stop() end
+
+---For functions that are replayed, such as workflows. While it is on, math.random raises, and so do calls of commands
+---and queries. A change lasts until the innermost moonclave.stoppable ends.
+---@param on? boolean
+---@return boolean is_on
+function moonclave.pure(on) end
 
 ---A plain Lua table with the contents of `value`, a table of the state or any other. Other values are returned as they
 ---are.
@@ -199,6 +282,7 @@ function expire(table, key, time) end
 ---@return integer?
 function expires(table, key) end
 
----Writes to the node's log.
+---Writes a line to the log of each node, with the values separated by spaces. `print` does the same. A table is written
+---as Lua, up to 50 entries, 5 levels and 100 bytes of each string in it. That takes steps, whatever the log's level.
 ---@param ... any
 function log(...) end

@@ -24,7 +24,9 @@ An app may have a policy, which decides about members. Without one, the default 
 ---@field demote? fun(server: moonclave.policy.server, view: moonclave.policy.view): boolean?
 ---       should this voter become a learner? It may be promoted again later
 ---@field evict? fun(server: moonclave.policy.server, view: moonclave.policy.view): boolean?
----       should this server, voter or learner, be removed? It can come back only with --join and an empty data folder
+---       should this server, voter or learner, be removed? It can come back only with an empty data folder
+---@field replace? fun(server: moonclave.policy.server, view: moonclave.policy.view): boolean?
+---       should this server be removed, so that it can join again? Called only for servers that are `wiped`
 ---@field prefer_leader? fun(view: moonclave.policy.view): string?  the id of the server to lead; nil: no change
 
 ---A server as the leader sees it.
@@ -39,6 +41,8 @@ An app may have a policy, which decides about members. Without one, the default 
 ---                                   since the leader was elected
 ---@field lag integer                 how many entries it is behind
 ---@field promotable boolean          a learner that the policy may promote; false if an operator wants it to stay one
+---@field leaving? boolean            it was told to stop, and [waits](operating.md#stop-without-a-failed-request)
+---@field wiped? boolean              it is silent, and a node without data asks to join with its id and address
 ---@field priority integer            the server with the highest priority should lead (`moonclave member priority`)
 ---@field labels table<string, string>
 ---@field zone? string                labels.zone
@@ -62,6 +66,6 @@ An app may have a policy, which decides about members. Without one, the default 
 ---@field lag_max integer      policy_lag_max
 ---@field voters_min integer   policy_voters_min: the host refuses to remove a vote if fewer voters would be left
 
----Writes to the node's log.
+---Writes a line to the node's log, as in fsm.lua. `print` does the same.
 ---@param ... any
 function log(...) end

@@ -4,8 +4,8 @@
 local defined_at = ...
 rawset, _G = nil, _ENV
 local error, ipairs, pairs, tostring, type = error, ipairs, pairs, tostring, type
-local FUNCTIONS = { admit = true, promote = true, demote = true, evict = true, prefer_leader = true }
-local NAMES = "admit, promote, demote, evict and prefer_leader"
+local FUNCTIONS = { admit = true, promote = true, demote = true, evict = true, replace = true, prefer_leader = true }
+local NAMES = "admit, promote, demote, evict, replace and prefer_leader"
 local policy -- the app's functions, and the default's for those that it does not define
 
 local function fail(format, ...) error(format:format(...), 0) end
@@ -68,10 +68,10 @@ local function admit(view)
 end
 
 -- Asks about every server in the list except the leader, which runs this. Operators keep some learners as they are:
--- those are not promotable.
+-- those are not promotable. Only a server that has lost its data can be replaced.
 local function ask(name, servers, view, actions)
   for _, server in ipairs(servers) do
-    if not server.leader and (name ~= "promote" or server.promotable) then
+    if not server.leader and (name ~= "promote" or server.promotable) and (name ~= "replace" or server.wiped) then
       local answer = policy[name](server, view)
       if answer ~= nil and type(answer) ~= "boolean" then refuse(name, "true or false", answer) end
       if answer then actions[#actions + 1] = { name, server.id } end
@@ -84,6 +84,7 @@ local function decide(view)
   if view.server then return admit(view) end
   local actions = {}
   ask("promote", view.learners, view, actions)
+  ask("replace", view.servers, view, actions)
   ask("evict", view.voters, view, actions)
   ask("evict", view.learners, view, actions)
   ask("demote", view.voters, view, actions)

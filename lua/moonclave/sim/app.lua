@@ -2,10 +2,11 @@
 -- that judges the answers, and invariants of the state.
 --
 -- sim.lua is loaded again for each run, so that its variables start fresh. It is ordinary Lua with all libraries, and
--- `require` finds files in its folder.
+-- `require` finds files in its folder, and the rocks in lua_modules.
 local fields = require "moonclave.sim.fields"
 local fsm = require "moonclave.fsm"
 local model_checker = require "moonclave.linearizable.model"
+local modules = require "moonclave.sim.modules"
 local names = require "moonclave.sim.names"
 
 local M = {}
@@ -20,10 +21,12 @@ end })
 ---@class moonclave.sim.scenario
 ---@field commands? table<string, fun(random: moonclave.sim.random): any>  name -> returns random arguments
 ---@field queries? table<string, fun(random: moonclave.sim.random): any>
+---@field user? fun(random: moonclave.sim.random): table?  returns the ctx.user of a request, or nil; default: made up
 ---@field weights? table<string, number>  how often each is asked; default 1
 ---@field answered? fun(operation: moonclave.model.operation)  sees each outcome, so that later requests can use it
 ---@field model? moonclave.model
 ---@field invariants? table<string, fun(state: table): boolean, string?>  must hold on every node
+---@field modules? table<string, true|table>  the modules whose own requests clients also send, with their settings
 ---@field settings? moonclave.sim.scenario_settings
 
 ---@class moonclave.sim.scenario_settings
@@ -39,16 +42,18 @@ end })
 ---@field path string
 ---@field bundle string
 ---@field names { commands: string[], queries: string[], types: table<string, table<string, string>> }
+---@field users? fun(random: moonclave.sim.random): table  makes up users; nil: the app does not read ctx.user
 ---@field scenario_path? string  the path of sim.lua; nil: there is none
 ---@field next_path? string     the path of the next version, to deploy during the run
 ---@field next_bundle? string
 local app = {}
 app.__index = app
 
+local APP_PATH = "@/?.lua;@/?/init.lua;@/lua_modules/share/lua/5.4/?.lua;@/lua_modules/share/lua/5.4/?/init.lua;"
 local SETTINGS = { nodes = "integer", clients = "integer", duration = "number", state_every = "integer",
   stale = "number", model_steps = "integer", state_bytes_max = "integer" }
 local FIELDS = { commands = "table", queries = "table", weights = "table", model = "table", invariants = "table",
-  settings = "table", answered = "function" }
+  settings = "table", answered = "function", user = "function", modules = "table" }
 
 local function exists(path)
   local file = io.open(path, "rb")
@@ -67,10 +72,10 @@ local function scenario_path(path)
   return exists(beside) and beside or nil
 end
 
--- The names that the app serves; or nil, and what is wrong with it. Loads the app as a node does, without a config.
-local function served_by(bundle)
+-- The names that the app serves; or nil, and what is wrong with it. Loads the app as a node does.
+local function served_by(bundle, config)
   local machine = fsm.new()
-  local code, why = machine:load(bundle, fsm.object {}, { index = 1, term = 1 })
+  local code, why = machine:load(bundle, next(config or {}) and config or fsm.object {}, { index = 1, term = 1 })
   if code ~= "ok" then return nil, why end
   local served = machine:names()
   served.types = machine:types()
@@ -79,14 +84,16 @@ end
 
 ---Loads an app's folder or file. nil, text: what is wrong with it.
 ---@param path string
+---@param config? table  for fsm.init; default: an empty one
 ---@return moonclave.sim.app? app
 ---@return string? problem
-function M.load(path)
+function M.load(path, config)
   local bundle, _, problem = fsm.bundle(path)
   if not bundle then return nil, problem end
-  local served, why = served_by(bundle)
+  local served, why = served_by(bundle, config)
   if not served then return nil, path .. ": " .. why end
-  local self = setmetatable({ path = path, bundle = bundle, names = served }, app)
+  local self = setmetatable({ path = path, bundle = bundle, names = served, users = fields.users(fsm.files(bundle)) },
+    app)
   self.scenario_path = scenario_path(path)
   if self.scenario_path then
     local file = assert(io.open(self.scenario_path, "rb"))
@@ -173,28 +180,33 @@ local function check(where, scenario, served)
   if objection then error(where .. ": " .. objection, 0) end
 end
 
--- Runs sim.lua. Meanwhile `require` looks in its folder first.
-local function run_chunk(self)
-  local folder = self.scenario_path:match "^(.*)/[^/]*$" or "."
+-- Runs the function `body`, which is from the file `where`. Meanwhile `require` looks in the app's folder first.
+local function run_beside(self, where, body, ...)
+  local folder = (self.scenario_path or self.path .. "/"):match "^(.*)/[^/]*$" or "."
   local path = package.path
-  package.path = folder .. "/?.lua;" .. path
-  local fine, scenario = xpcall(self.chunk, function(why)
-    return type(why) == "string" and why or self.scenario_path .. ": it raised " .. tostring(why)
-  end)
+  package.path = APP_PATH:gsub("@", { ["@"] = folder }) .. path
+  local fine, result = xpcall(body, function(why)
+    return type(why) == "string" and why or where .. ": it raised " .. tostring(why)
+  end, ...)
   package.path = path
-  if not fine then error(scenario, 0) end
+  if not fine then error(result, 0) end
+  return result
+end
+
+local function run_chunk(self)
+  local scenario = run_beside(self, self.scenario_path, self.chunk)
   check(self.scenario_path, scenario, self.names)
   return scenario
 end
 
 -- The requests that clients can send, in a fixed order: { kind, name, draw, weight }.
-local function list_of(self, scenario)
+-- With `guesses`, arguments are made up for the names for which that function returns true.
+local function list_of(self, scenario, guesses)
   local list, guessed = {}, nil
-  local given = scenario.commands or scenario.queries
   for kind, key in pairs { command = "commands", query = "queries" } do
     for _, name in ipairs(self.names[key]) do
       local draw = (scenario[key] or {})[name]
-      if not draw and not given then
+      if not draw and guesses and guesses(name) then
         guessed = guessed or fields.of(fsm.files(self.bundle))
         draw = fields.generator(guessed[key][name], self.names.types[name])
       end
@@ -229,7 +241,12 @@ end
 function app:scenario()
   local scenario = self.chunk and run_chunk(self) or {}
   scenario.settings = scenario.settings or {}
-  scenario.list = list_of(self, scenario)
+  scenario.user = scenario.user or self.users
+  local given, used = scenario.commands or scenario.queries, self.names.modules and self.names.modules.list or {}
+  run_beside(self, self.path, modules.add, scenario, used, not given, used[1] and fsm.files(self.bundle))
+  check(self.scenario_path or self.path, { commands = scenario.commands, queries = scenario.queries,
+    weights = scenario.weights, invariants = scenario.invariants }, self.names)
+  scenario.list = list_of(self, scenario, not given and function(name) return not modules.hides(used, name) end)
   return scenario
 end
 

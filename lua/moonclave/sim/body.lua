@@ -61,9 +61,11 @@ function M.text(bytes)
   if bytes == "" then return "" end
   local ok, value = pcall(decode, bytes, 1)
   if not ok then return "?" end
-  local is_call = type(value) == "table" and not value.map and #value <= 2 and type(value[1]) == "string"
+  local is_call = type(value) == "table" and not value.map and type(value[1]) == "string"
+    and (#value <= 2 or #value == 3 and type(value[3]) == "table" and value[3].map)
   if not is_call then return append("", value, 0) end
   if #value == 1 then return show_string(value[1]) end
+  if #value == 3 then return append(append(show_string(value[1]) .. " ", value[2], 0) .. " as ", value[3], 0) end
   return (append(show_string(value[1]) .. " ", value[2], 0):gsub(" $", ""))
 end
 

@@ -1,11 +1,12 @@
 -- The test kit: a cluster that a spec drives by hand, on virtual time. Faults happen only when the spec asks for them.
 -- The simulator's invariants are checked all the time: if one fails, the current call raises an error.
 --
--- Time passes only in calls that wait: propose, query, wait, run, settle. The same calls with the same seed give the
--- same run.
+-- Time passes only in calls that wait: propose, query, request, wait, run, settle. The same calls with the same seed
+-- give the same run. Each node runs api.lua, with its handlers and tasks (front.lua).
 local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
 local errors = require "moonclave.client.errors"
+local fronts = require "moonclave.sim.front"
 local fsm = require "moonclave.fsm"
 local live = require "moonclave.client.live"
 local names = require "moonclave.sim.names"
@@ -21,11 +22,16 @@ cluster.__index = cluster
 
 ---@class moonclave.sim.cluster_options
 ---@field app string        a folder or file
+---@field config? table    the app's config, which fsm.init and api.start get
 ---@field nodes? integer    1 to 7, named n1, n2 ...; default 3
 ---@field seed? integer     default 1
 ---@field disk? "model"|"sqlite"
 ---@field model? moonclave.model  default: the one of the app's sim.lua
 ---@field settle? boolean   false: do not wait for a leader
+---@field http? fun(call: moonclave.sim.call): moonclave.sim.answer?  answers the app's calls of moonclave.http
+---@field secret? boolean   true: the cluster has a secret, so requests need tokens, as in production
+---@field secrets? table<string, string>  the values of api.secrets; default: a stand-in for each
+---@field api? boolean      false: api.lua is not loaded, so no task runs, and `request` raises
 
 ---A request and its outcome; `done` once that is known.
 ---@class moonclave.sim.operation: moonclave.model.operation
@@ -34,8 +40,7 @@ cluster.__index = cluster
 ---@field done boolean
 
 local OPTIONS = { app = "string", nodes = "number", seed = "number", disk = "string", model = "table",
-  settle = "boolean" }
-
+  settle = "boolean", http = "function", secret = "boolean", secrets = "table", api = "boolean", config = "table" }
 
 local function new_error(fields, outcome)
   if type(fields) ~= "table" then fields = { code = tostring(fields) } end
@@ -56,6 +61,11 @@ end
 
 local function ended(self, reported)
   local op = self.operations[reported.number]
+  if not op then -- a command of a handler, a task or an HTTP client, at the moment when it takes effect
+    op = { kind = "command", name = reported.name, arguments = reported.arguments, user = reported.user,
+      client = "api", invoked = reported.returned_us / 1e6 }
+    self.served[#self.served + 1] = op
+  end
   op.done = true
   op.outcome, op.returned, op.result = reported.outcome, reported.returned_us / 1e6, reported.result
   op.index, op.time = reported.index or op.index, reported.time or op.time
@@ -67,18 +77,23 @@ end
 ---@return moonclave.sim.cluster
 function M.new(options)
   check_options(options)
-  local app, problem = apps.load(options.app)
+  local app, problem = apps.load(options.app, options.config)
   if not app then error(problem, 2) end
   local nodes = options.nodes or 3
   if math.type(nodes) ~= "integer" or nodes < 1 or nodes > 7 then error("sim.cluster: nodes: 1 to 7", 2) end
-  local self = setmetatable({ operations = {}, seed = options.seed or 1, names = {}, numbers = {} }, cluster)
+  local self = setmetatable({ operations = {}, served = {}, seed = options.seed or 1, names = {}, numbers = {} },
+    cluster)
   self.model = options.model or app:scenario().model
   for i = 1, nodes do
     self.names[i] = "n" .. i
     self.numbers["n" .. i] = i - 1
   end
+  local front = options.api ~= false and fronts.new(self, options) or nil
+  self.front = front
   self.box = core.new {
+    front = front and function(...) return front:take(...) end, secret_file = front and front.secret_file,
     manual = true, bundle = app.bundle, nodes = nodes, seed = self.seed, disk = options.disk,
+    config = next(options.config or {}) and core.pack(options.config),
     ended = function(reported) ended(self, reported) end,
     applied = function(number, index, time)
       self.operations[number].index, self.operations[number].time = index, time
@@ -91,6 +106,7 @@ end
 -- ---- time ----
 
 local function check_violation(self)
+  if self.front then self.front:raise() end
   if not self.box:violated() then return end
   local result = self.box:so_far()
   error(("seed %d: %s does not hold at %.6f s\n  %s"):format(self.seed, result.violation.invariant,
@@ -128,12 +144,16 @@ function cluster:run(seconds)
   advance(self, math.floor(seconds * 1e6))
 end
 
----Waits until there is a leader, all running nodes have applied everything, and no request is pending. Raises if that
----takes longer than `max` virtual seconds (60).
+---Waits until there is a leader with the app, all running nodes have applied everything, and no command or query is
+---pending. Raises if that takes longer than `max` virtual seconds (60).
 ---@param max? number
 function cluster:settle(max)
-  until_true(self, function() return self.box:settled() end, "the cluster did not settle",
-    math.floor((max or 60) * 1e6))
+  local function settled()
+    if not self.box:settled() then return false end
+    self.has_app = self.has_app or self.box:state(self.box:leader()) ~= nil
+    return self.has_app
+  end
+  until_true(self, settled, "the cluster did not settle", math.floor((max or 60) * 1e6))
 end
 
 -- ---- requests ----
@@ -158,7 +178,8 @@ end
 
 local function start(self, kind, name, arguments, options)
   open_box(self)
-  names.check("a " .. kind, options, { "client", "node", "timeout", kind == "query" and "consistency" or nil }, 3)
+  names.check("a " .. kind, options, { "client", "node", "timeout", "user", kind == "query" and "consistency" or nil },
+    3)
   options = options or {}
   local node = options.node and node_number(self, options.node) or any_node(self)
   local timeout_ms = options.timeout and math.max(1, math.floor(options.timeout * 1000)) or 5000
@@ -166,8 +187,9 @@ local function start(self, kind, name, arguments, options)
   local op = {
     kind = kind, name = name, arguments = core.unpack(core.pack(arguments)), node = node and self.names[node + 1],
     client = options.client or 1, invoked = self:now(), done = false, consistency = options.consistency,
+    user = options.user and core.unpack(core.pack(options.user)),
   }
-  local number = node and self.box:ask(node, kind, name, arguments, options.consistency, timeout_ms)
+  local number = node and self.box:ask(node, kind, name, arguments, options.consistency, timeout_ms, options.user)
   if number then
     op.number = number
     self.operations[number] = op
@@ -182,23 +204,27 @@ end
 ---Sends a command without waiting. Pass the returned operation to `wait`.
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any }
+---@param options? { node?: string, timeout?: number, client?: any, user?: table }
 ---@return moonclave.sim.operation
 function cluster:start_propose(name, arguments, options) return start(self, "command", name, arguments, options) end
 
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any, consistency?: "linearizable"|"lease"|"stale" }
+---@param options? { node?: string, timeout?: number, client?: any, user?: table, consistency?: string }
 ---@return moonclave.sim.operation
 function cluster:start_query(name, arguments, options) return start(self, "query", name, arguments, options) end
 
----Waits until the operation is done. Returns the same as the real client: the result; or nil, err.
----@param op moonclave.sim.operation
+---Waits until the operation is done. Returns the same as the real client: the result; or nil, err. After start_request
+---it returns the same as `request`.
+---@param op moonclave.sim.operation|moonclave.sim.exchange
 ---@return any result
 ---@return moonclave.error? err
 function cluster:wait(op)
-  if type(op) ~= "table" or op.done == nil then error("wait takes what start_propose or start_query returned", 2) end
+  if type(op) ~= "table" or op.done == nil then
+    error("wait takes what start_propose, start_query or start_request returned", 2)
+  end
   until_true(self, function() return op.done end, op.name .. " was not answered")
+  if op.response then return op.response end
   if op.error == nil and op.outcome ~= "unknown" then return op.result end
   local fields = {}
   for key, value in pairs(op.error or
@@ -209,9 +235,10 @@ function cluster:wait(op)
 end
 
 ---Sends a command and waits for its result. Without options.node the leader is asked, or any running node.
+---options.user becomes ctx.user, as if api.authenticate had returned it.
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any }
+---@param options? { node?: string, timeout?: number, client?: any, user?: table }
 ---@return any result
 ---@return moonclave.error? err
 function cluster:propose(name, arguments, options)
@@ -220,22 +247,32 @@ end
 
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any, consistency?: "linearizable"|"lease"|"stale" }
+---@param options? { node?: string, timeout?: number, client?: any, user?: table, consistency?: string }
 ---@return any result
 ---@return moonclave.error? err
 function cluster:query(name, arguments, options)
   return self:wait(start(self, "query", name, arguments, options))
 end
 
+---Runs an ad hoc SELECT on the app's SQL tables.
+---@param statement string
+---@param arguments? table  a list for `?`, or the values by name for `:name`
+---@param options? { node?: string, timeout?: number, client?: any, consistency?: string }
+---@return table[]? rows
+---@return moonclave.error? err
+function cluster:sql(statement, arguments, options)
+  return self:wait(start(self, "query", "$sql", { sql = statement, arguments = arguments }, options))
+end
+
 ---Follows a query, as the client's `live` does. Each call of the iterator lets time pass until the result differs from
 ---the last one. It returns nil after options.timeout (5) virtual seconds without a change.
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number }
+---@param options? { node?: string, timeout?: number, user?: table }
 ---@return fun(): any, moonclave.error?
 function cluster:live(name, arguments, options)
   options = options or {}
-  local query = core.pack { name, arguments == nil and {} or arguments }
+  local query = core.pack { name, arguments == nil and {} or arguments, options.user }
   return live(function(tag, seconds)
     local box = open_box(self)
     local node = options.node and node_number(self, options.node) or any_node(self)
@@ -249,11 +286,87 @@ function cluster:live(name, arguments, options)
   end, core.null, new_error, options.timeout or 5)
 end
 
----All requests in their order, with the model: for assert.linearizable.
+-- ---- HTTP ----
+
+---@class moonclave.sim.request
+---@field method? string    default: POST if there is a body, otherwise GET
+---@field path string       as in a URL, so it may have a query string
+---@field query? table<string, string|number|boolean>  is encoded, and added to the path
+---@field headers? table<string, string|number>  for example ["idempotency-key"] or cookie
+---@field body? string
+---@field json? any         the body, as a value
+---@field token? string     is sent as `Authorization: Bearer TOKEN`
+---@field node? string      default: the leader, or any running node
+
+---@class moonclave.sim.response
+---@field status integer
+---@field headers table<string, string>  by names in lower case; the values of one name are joined with ", "
+---@field cookies table<string, string>  the names and values that Set-Cookie sets
+---@field body string       of a stream: what has arrived until now
+---@field json fun(self: moonclave.sim.response): any  the body as a value; raises if it is not JSON
+---@field next_event fun(self: moonclave.sim.response, seconds?: number): moonclave.sim.event?  of a stream: waits up to
+---5 virtual seconds; nil, and "timeout" or "ended", if there is none
+
+---@alias moonclave.sim.event { event: string?, id: string?, data: string, json: fun(self: table): any }
+---@alias moonclave.sim.exchange { done: boolean, response: moonclave.sim.response? }
+
+---What api.lua has given to http.request. Header names are in lower case.
+---@alias moonclave.sim.call { method: string, url: string, headers: table, body: string, json: fun(self: table): any }
+
+---@class moonclave.sim.answer
+---@field status? integer   default 200
+---@field headers? table<string, string>
+---@field body? string
+---@field json? any         the body, as a value
+---@field seconds? number   how long the answer takes, in virtual time; the call may time out meanwhile
+---@field error? string     the call fails with http_failed and this message
+
+local function front_of(self)
+  open_box(self)
+  return self.front or error("this cluster runs no api.lua and serves no HTTP: leave out `api = false`", 3)
+end
+
+---Sends an HTTP request without waiting. Pass the result to `wait`.
+---@param request moonclave.sim.request
+---@return moonclave.sim.exchange
+function cluster:start_request(request)
+  local front = front_of(self)
+  local text, name = fronts.request_text(request)
+  return front:send(request.node and node_number(self, request.node) or any_node(self), text, name)
+end
+
+---Sends an HTTP request to a node, and waits for the response. The node serves api.lua's routes, the app's files, and
+---the routes under /v1/ for commands, queries and sessions. A route for operators raises an error.
+---@param request moonclave.sim.request
+---@return moonclave.sim.response? response  nil: the node is down, or went down before it answered
+---@return moonclave.error? err
+function cluster:request(request)
+  local front = front_of(self)
+  local text, name = fronts.request_text(request)
+  return self:wait(front:send(request.node and node_number(self, request.node) or any_node(self), text, name))
+end
+
+---Makes a token, as `moonclave token` does. The cluster needs the option `secret = true`.
+---@param role "read"|"write"|"operate"|"admin"
+---@param name? string  default: the role
+---@return string
+function cluster:token(role, name) return front_of(self):token(role, name or role) end
+
+---The lines that api.lua has logged on all nodes, such as "n1 error: GET /a failed: api.lua:3: ...". They include
+---`print`, and the errors of handlers and tasks.
+---@return string[]
+function cluster:log()
+  local lines = front_of(self).lines
+  return table.move(lines, 1, #lines, 1, {})
+end
+
+---All requests, with the model: for assert.linearizable. Commands that came over HTTP or from api.lua follow the
+---others, each at the moment when it took effect. Such queries are left out.
 ---@return moonclave.model.operation[]
 function cluster:history()
   local history = { model = self.model }
   for i, op in ipairs(self.operations) do history[i] = op end
+  table.move(self.served, 1, #self.served, #history + 1, history)
   return history
 end
 
@@ -366,7 +479,7 @@ function cluster:snapshot(node)
   return nil, new_error({ code = code, message = node .. " took no snapshot" }, "failed")
 end
 
----Deploys another version of the app, and waits until it runs.
+---Deploys another version of the app, and waits until it runs. It may drop data of SQL tables.
 ---@param app string|table<string, string>  a folder or file, or { ["fsm.lua"] = text }
 ---@return { index: integer, hash: string, from: integer?, to: integer? }? deployed  from, to: the versions; absent if
 ---this version ran already
@@ -435,7 +548,12 @@ function cluster:up(node) return self.box:up(node_number(self, node)) end
 ---What GET /v1/status shows; nil: the node is down.
 ---@param node string
 ---@return table<string, any>?
-function cluster:status(node) return self.box:status(node_number(self, node)) end
+function cluster:status(node)
+  local number = node_number(self, node)
+  local status = self.box:status(number)
+  if status and self.front then status.tasks = self.front:tasks(number, status) end
+  return status
+end
 
 ---The app's whole state on a node, as plain tables; nil: the node is down, or has no state yet.
 ---@param node string
@@ -448,6 +566,7 @@ function cluster:close()
   local box = self.box
   self.box = nil
   local result = box:finish()
+  if self.front then self.front:close() end
   if not result.ok then
     error(("seed %d: %s does not hold\n  %s"):format(self.seed, result.violation.invariant, result.violation.detail), 2)
   end

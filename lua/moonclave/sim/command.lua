@@ -2,6 +2,8 @@
 -- and calls main.
 local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
+local coverages = require "moonclave.watch.coverage"
+local json = require "moonclave.json"
 local names = require "moonclave.sim.names"
 local page = require "moonclave.sim.page"
 local pool = require "moonclave.sim.pool"
@@ -22,6 +24,13 @@ local function fail(status, text)
   io.stdout:flush()
   io.stderr:write("moonclave: sim: ", text, "\n")
   return status
+end
+
+-- Returns an exit code if the file of this flag cannot be written.
+local function write_file(flag, path, text)
+  local file <close>, problem = io.open(path, "wb")
+  if file then problem = select(2, file:write(text)) or select(2, file:flush()) end
+  return problem and fail(74, ("%s: %s: give another path"):format(flag, problem))
 end
 
 -- ---- progress ----
@@ -79,7 +88,7 @@ local function print_table(title, counts)
   for _, name in ipairs(list) do print(("  %-" .. widest .. "s %d"):format(name, counts[name])) end
 end
 
-local function print_coverage(state)
+local function print_situations(state)
   print_table("met:", state.sums.coverage)
   local met, possible = {}, 0
   for name, can_be in pairs(core.states()) do
@@ -117,10 +126,8 @@ local function write_page(options, app, seed, trim)
     html, ending = html or worker:take(), worker:ended()
   end
   if not html then return fail(SCRIPT, "--trace: the run was aborted: " .. ending.output) end
-  local file, why = io.open(options.trace, "wb")
-  if not file then return fail(74, ("--trace: %s: give another path"):format(why)) end
-  file:write(html)
-  file:close()
+  local failure = write_file("--trace", options.trace, html)
+  if failure then return failure end
   if not options.json then print("the page is in " .. options.trace) end
   return DONE
 end
@@ -133,9 +140,10 @@ local function json_of(state, jobs, options, story)
     requests = state.sums.requests, simulated_hours = state.sums.virtual_us / 3.6e9, seconds = state.seconds,
     events_per_second = (rates(state)), times_real_time = select(2, rates(state)),
   }
-  if options.coverage then
-    out.coverage, out.states = core.object(state.sums.coverage), core.object(state.sums.states)
+  if options.situations then
+    out.situations, out.states = core.object(state.sums.coverage), core.object(state.sums.states)
   end
+  out.coverage = state.files
   local never = tallies.never_done(state.sums.tally)
   for i, one in ipairs(never) do never[i] = core.object { what = one.what, tried = one.tried, error = one.text } end
   out.never_done = never
@@ -154,7 +162,7 @@ local function json_of(state, jobs, options, story)
     out.schedule = words.schedule(story.result)
     out.replay, out.replay_text = stories.replay_command(options, failing.seed, story.trim), trims.text(story.trim)
   end
-  return core.json(out)
+  return json.encode(out)
 end
 
 local function story_of(options, app, run, jobs, failing)
@@ -196,7 +204,8 @@ local function report(options, app, run, jobs, state)
       if #state.violations > 20 then print(("and %d more"):format(#state.violations - 20)) end
     end
     print_never_done(options, app, state)
-    if options.coverage then print_coverage(state) end
+    if options.situations then print_situations(state) end
+    for _, file in ipairs(state.files or {}) do print(coverages.summary(file)) end
   end
   local status = failing and VIOLATION or DONE
   if options.trace then
@@ -236,18 +245,23 @@ function M.main(options)
   local app, problem = apps.load(options.app)
   if app and options.deploy then app, problem = app:followed_by(options.deploy) end
   if not app then return fail(SCRIPT, problem) end
+  local unwritable = options.coverage and write_file("--coverage", options.coverage, "") -- before the long run
+  if unwritable then return unwritable end
   local first, last = range(options)
   local jobs = math.max(1, math.min(options.jobs or workers.cores(), last - first + 1, 256))
   local run = { trim = trim, disk = options.disk }
+  local coverage = options.coverage and
+    coverages.new { app, app.next_bundle and { path = app.next_path, bundle = app.next_bundle } }
   local progress, clear = progress_bar()
   local state = pool.search(app, {
-    first = first, last = last, jobs = jobs, options = run, all = options.all, coverage = options.coverage,
-    seconds = options.minutes and options.minutes * 60,
+    first = first, last = last, jobs = jobs, options = run, all = options.all, situations = options.situations,
+    coverage = coverage, seconds = options.minutes and options.minutes * 60,
   }, progress)
   clear()
   if state.problem then return fail(SCRIPT, state.problem) end
-  run.first = first
-  return report(options, app, run, jobs, state)
+  run.first, state.files = first, coverage and coverage:report(state.sums.lines)
+  local status = report(options, app, run, jobs, state)
+  return coverage and write_file("--coverage", options.coverage, coverages.lcov(state.files)) or status
 end
 
 return M

@@ -59,7 +59,9 @@ function M.of(files)
   local found = { commands = {}, queries = {} }
   local all, every = {}, {}
   local paths = {}
-  for path in pairs(files) do paths[#paths + 1] = path end
+  for path in pairs(files) do
+    if path:find "%.lua$" and not path:find "^lua_modules/" then paths[#paths + 1] = path end
+  end
   table.sort(paths)
   for _, path in ipairs(paths) do
     local text = files[path]:gsub("%-%-[^\n]*", "")
@@ -87,6 +89,17 @@ function M.of(files)
   return found
 end
 
+---Returns a function that makes up users if the app's source reads `ctx.user`. Made-up arguments also have their ids.
+---@param files table<string, string>  the app's files
+---@return (fun(random: moonclave.sim.random): table)?
+function M.users(files)
+  for path, text in pairs(files) do
+    if path:find "%.lua$" and text:gsub("%-%-[^\n]*", ""):find "%f[%w_]ctx%.user%f[^%w_]" then
+      return function(random) return { id = random:key() } end
+    end
+  end
+end
+
 -- A plausible value; sometimes nil.
 local function value(random)
   local kind = random(20)
@@ -98,27 +111,61 @@ local function value(random)
   return nil
 end
 
-local OF_TYPE = {
-  any = value,
-  boolean = function(random) return random:boolean() end,
-  integer = function(random) return random(0, 10) end,
-  number = function(random) return random(0, 100) / 4 end,
-  string = function(random) return random(3) == 1 and random:string() or random:key() end,
-  table = function(random) return { random:key(), random(0, 10) } end,
-}
+local function between(random, declared, min, span)
+  min = declared.min or math.min(min, declared.max or min)
+  local near = min <= math.maxinteger - span and min + span or math.maxinteger
+  return random(min, math.min(declared.max or near, near))
+end
 
----A function that makes up arguments with these fields; if the app declares them (fsm.arguments), with their types.
+local OF_TYPE = { any = value, boolean = function(random) return random:boolean() end }
+
+-- Makes up a value that a declaration in its long form (../arguments.lua) accepts.
+local function of_declared(random, declared)
+  if declared.one_of then return declared.one_of[random(#declared.one_of)] end
+  return OF_TYPE[declared.type](random, declared)
+end
+
+function OF_TYPE.integer(random, declared) return between(random, declared, 0, 10) end
+
+function OF_TYPE.number(random, declared)
+  local min = declared.min or math.min(0, declared.max or 0)
+  return math.min(min + random(0, 100) / 4, declared.max or math.huge)
+end
+
+function OF_TYPE.string(random, declared)
+  local text = random(3) == 1 and random:string() or random:key()
+  local length, min = utf8.len(text) or #text, declared.min or 0
+  if length >= min and length <= (declared.max or length) then return text end
+  return random:key():sub(-1):rep(length < min and min or declared.max)
+end
+
+function OF_TYPE.list(random, declared)
+  local items = {}
+  for i = 1, between(random, declared, 0, 3) do
+    repeat items[i] = of_declared(random, declared.items) until items[i] ~= nil
+  end
+  return items
+end
+
+function OF_TYPE.table(random, declared)
+  if not declared.fields then return { random:key(), random(0, 10) } end
+  local fields = {}
+  for _, name in ipairs(names.of(declared.fields)) do
+    local field = declared.fields[name]
+    if field.required or field.type == "any" or random(20) > 1 then fields[name] = of_declared(random, field) end
+  end
+  return fields
+end
+
+---A function that makes up arguments with these fields, or as the app declares them in fsm.arguments.
 ---@param fields? string[]
----@param types? table<string, string>
+---@param types? table<string, table>
 ---@return fun(random: moonclave.sim.random): table
 function M.generator(fields, types)
-  fields = types and names.of(types) or fields or {}
   return function(random)
+    if types then return OF_TYPE.table(random, { fields = types }) end
     local arguments = {}
-    for _, name in ipairs(fields) do
-      local draw = types and OF_TYPE[types[name]] or value
-      if draw == value or random(20) > 1 then arguments[name] = draw(random) end
-    end
+    for _, name in ipairs(fields or {}) do arguments[name] = value(random) end
     return arguments
   end
 end

@@ -111,7 +111,15 @@ end
 ---@field options moonclave.sim.seed_options  without the seed
 ---@field seconds? number      stop after this time
 ---@field all? boolean         go on after a violation
----@field coverage? boolean    also sum up the coverage
+---@field situations? boolean  also sum up the situations that the runs have met
+---@field coverage? table      also count the app's lines with this (watch/coverage.lua)
+
+local function run_counted(app, options, coverage)
+  if not coverage then return seeds.run(app, options) end
+  local result, lines = coverage:count(function() return seeds.run(app, options) end)
+  result.lines = lines
+  return result
+end
 
 -- Starts a process that runs every search.jobs-th seed, beginning with `from`.
 local function start_job(app, search, from)
@@ -122,13 +130,13 @@ local function start_job(app, search, from)
         send(core.pack { begins = seed })
         local options = { seed = seed }
         for name, value in pairs(search.options) do options[name] = value end
-        local fine, result = pcall(seeds.run, app, options)
+        local fine, result = pcall(run_counted, app, options, search.coverage)
         if not fine then
           send(core.pack { problem = tostring(result) })
           return
         end
         if result.ok then result.strikes = nil end
-        if not search.coverage then result.coverage, result.states = nil, nil end
+        if not search.situations then result.coverage, result.states = nil, nil end
         send(core.pack { result = result })
       end
       send(core.pack { done = true })
@@ -142,7 +150,7 @@ local function add(sums, result)
     sums[name] = sums[name] + (result[name] or 0)
   end
   tallies.add(sums.tally, result.tally)
-  for _, kind in ipairs { "coverage", "states" } do
+  for _, kind in ipairs { "coverage", "states", "lines" } do
     for name, count in pairs(result[kind] or {}) do sums[kind][name] = (sums[kind][name] or 0) + count end
   end
 end
@@ -184,7 +192,7 @@ end
 function M.search(app, search, progress)
   local began = channel.clock()
   local state = {
-    sums = { seeds = 0, steps = 0, virtual_us = 0, requests = 0, coverage = {}, states = {}, tally = {} },
+    sums = { seeds = 0, steps = 0, virtual_us = 0, requests = 0, coverage = {}, states = {}, lines = {}, tally = {} },
     violations = {}, seconds = 0, planned = search.last - search.first + 1, limit = search.seconds,
   }
   local jobs = {}

@@ -23,7 +23,7 @@ local function asks_of(workload)
   for i, op in ipairs(workload:history()) do
     list[i] = {
       number = op.number, client = op.client, node = op.node, kind = op.kind, name = op.name,
-      arguments = op.arguments, outcome = op.outcome, result = op.result, error = op.error,
+      arguments = op.arguments, user = op.user, outcome = op.outcome, result = op.result, error = op.error,
       consistency = op.consistency, invoked_us = op.invoked_us, returned_us = op.returned_us, index = op.index,
     }
   end
@@ -41,12 +41,13 @@ local function report_live(given, report)
     report { strike = { number = at, kind = kind, time_us = time_us, what = what } }
   end
   function given.next(client, random)
-    local kind, name, arguments, consistency = next_request(client, random)
+    local kind, name, arguments, consistency, timeout_ms, user = next_request(client, random)
     if kind then number = number + 1 end
     if kind and (made[number] or not given.only_asks) then
-      report { ask = { number = number, client = client + 1, kind = kind, name = name, arguments = arguments } }
+      report { ask = { number = number, client = client + 1, kind = kind, name = name, arguments = arguments,
+        user = user } }
     end
-    return kind, name, arguments, consistency
+    return kind, name, arguments, consistency, timeout_ms, user
   end
 end
 

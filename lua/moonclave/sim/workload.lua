@@ -19,7 +19,8 @@ local function next_request(self, random, seed, stale)
   random:reseed(seed)
   local entry = random:weighted(self.scenario.list)
   local consistency = entry.kind == "query" and random() < stale and "stale" or nil
-  return entry.kind, entry.name, entry.draw(random), consistency
+  local arguments = entry.draw(random)
+  return entry.kind, entry.name, arguments, consistency, nil, self.scenario.user and self.scenario.user(random)
 end
 
 -- A function that checks the app's invariants; nil: there are none.

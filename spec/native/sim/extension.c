@@ -70,6 +70,17 @@ static void boot(struct sim_node *node, struct host_options *options, struct hos
     if (node->sim->plan.settings.compare_states) divergence_boot(ports, machine);
 }
 
+static void process_ended(struct sim_node *node)
+{
+    poison_process_ended(node);
+    rows_damage(node);
+}
+
+static bool is_diverged(struct sim *sim)
+{
+    return divergence_is_open(sim) || rows_are_lacking(sim);
+}
+
 static const struct sim_extension extension = {
     .prepare = prepare,
     .begin = begin,
@@ -91,12 +102,18 @@ static const struct sim_extension extension = {
     .check_sessions = once_check_end,
     .boot = boot,
     .called = divergence_see_node,
-    .is_diverged = divergence_is_open,
+    .is_diverged = is_diverged,
     .is_diverged_snapshot = divergence_taints,
     .is_repaired = divergence_settled,
-    .process_ended = poison_process_ended,
+    .process_ended = process_ended,
     .is_poisoned = poison_may_kill_leader,
     .judge_skipped = poison_judge_skipped,
+    .rows_changed = rows_changed,
+    .rows_written = rows_written,
+    .rows_offered = rows_offered,
+    .rows_selected = rows_selected,
+    .rows_end = rows_free,
+    .rows_are_lost = rows_are_lost,
     .restore_write = restores_write,
     .restore_judge = restores_judge,
     .restore_settled = restores_settled,

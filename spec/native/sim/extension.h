@@ -250,6 +250,10 @@ struct sim_restores {
     size_t leaves_at; /* the operator abandons the restore there */
     bool aborts;      /* it is aborted there instead */
     unsigned tries;
+    struct buffer tables;  /* the file of its rows */
+    unsigned receiver;     /* the node that is sent this file */
+    uint32_t receivers;    /* the nodes that have taken it */
+    raft_index rows_index; /* of the backup whose commit was sent last; 0: that has no rows */
     struct sim_asked_for { /* the backups that somebody has begun to restore */
         raft_index index;
         uint64_t state_hash;
@@ -285,6 +289,18 @@ bool divergence_taints(const struct sim *sim, uint64_t state_hash);
 bool divergence_is_open(struct sim *sim);
 bool divergence_settled(struct sim_node *node);
 void divergence_see_node(struct sim_node *node);
+
+/* ---- rows.c: the SQL tables ---- */
+
+void rows_changed(struct sim_node *node, raft_index index, struct slice changes);
+void rows_written(struct sim_node *node, const struct tables_job *job, const struct tables_report *report);
+void rows_offered(struct sim_node *node);
+void rows_selected(struct sim_node *node, raft_index applied);
+void rows_free(struct sim *sim);
+void rows_damage(struct sim_node *node); /* perhaps, after its process has ended */
+bool rows_are_lacking(const struct sim *sim);
+bool rows_are_lost(struct sim *sim);
+void rows_make_file(struct sim *sim, struct tables_position position, struct buffer *out); /* as a backup has it */
 
 /* ---- extension.c ---- */
 

@@ -1,7 +1,7 @@
 /*
  * Backups that operators restore through the log during the run. Any snapshot that was taken is a backup. An operator
  * sends one step after the other, repeats a step without an answer, and sometimes aborts the restore, abandons it, or
- * restores a damaged backup.
+ * restores a damaged backup. The file of a backup's SQL tables goes first to each member, or is left out.
  *
  * What must hold: all machines switch at the same index to a backup that was asked for, whole and undamaged; the state
  * continues from there (workload.c judges answers accordingly); sessions end (sessions.c). Until then, and after an
@@ -14,10 +14,11 @@
 
 #include <inttypes.h>
 
-enum { STEP_BEGIN, STEP_CHUNK, STEP_COMMIT, STEP_ABORT };
+enum { STEP_BEGIN, STEP_CHUNK, STEP_COMMIT, STEP_ABORT, STEP_TABLES };
 
-#define TRIES      10
-#define AT_ONCE_US 1000
+#define TRIES              10
+#define AT_ONCE_US         1000
+#define TABLES_PIECE_BYTES 1500
 
 static void push(struct sim *sim, uint64_t delay_us, enum extension_event number);
 static void consider(struct sim *sim);
@@ -88,6 +89,11 @@ static void choose(struct sim *sim, const struct sim_taken *taken)
     size_t weak = 3 + 9 * (3 * EXTENSION_KEYS + more); /* bytes that the C machine's hash does not fully cover */
     size_t at = (size_t)draw(sim, STREAM_RESTORES, it->bytes.size > weak ? it->bytes.size - weak : 1);
     if (it->damaged) it->bytes.data[at] ^= (uint8_t)(1u << draw(sim, STREAM_RESTORES, 8));
+    it->meta.has_tables = it->meta.has_tables && chance(sim, STREAM_RESTORES, 850);
+    if (!it->meta.has_tables) return;
+    rows_make_file(sim, (struct tables_position){it->meta.index, it->meta.state_hash}, &it->tables);
+    it->step = STEP_TABLES;
+    it->receiver = it->receivers = 0;
 }
 
 /* Machines may only switch to backups that somebody has asked for. */
@@ -106,16 +112,51 @@ static void over(struct sim *sim)
     struct sim_restores *it = &extension_of(sim)->restores;
     if (it->active) meta_free(&it->meta);
     buffer_deinit(&it->bytes);
+    buffer_deinit(&it->tables);
     it->active = false;
 }
 
 /* ---- one step ---- */
+
+static bool has_tables(void *sim, const struct raft_id *id)
+{
+    return extension_of(sim)->restores.receivers >> node_find(sim, id)->number & 1;
+}
+
+/* Sends the next piece to the next node that is up. The restore begins if a majority has taken the whole file. */
+static void send_tables(struct sim *sim)
+{
+    struct sim_restores *it = &extension_of(sim)->restores;
+    const struct sim_node *leader = node_leading(sim);
+    for (; it->receiver < sim->plan.nodes && sim->phase < PHASE_CONVERGENCE; it->receiver++, it->offset = 0) {
+        if (!node_up(&sim->nodes[it->receiver])) continue;
+        size_t left = it->tables.size - it->offset;
+        sim_admin_send(sim,
+                       &(struct sim_admin_request){.action = ACTION_RESTORE,
+                                                   .subject = SIM_NOBODY,
+                                                   .node = it->receiver,
+                                                   .timeout_ms = (uint32_t)(sim->plan.election_us / 1000),
+                                                   .restore = {STEP_TABLES, it->offset,
+                                                               left < TABLES_PIECE_BYTES ? left : TABLES_PIECE_BYTES}});
+        return;
+    }
+    it->step = STEP_BEGIN;
+    if (leader && raft_quorum_has(node_status(leader).configuration, has_tables, sim))
+        push(sim, 0, EXTENSION_RESTORE_STEP);
+    else
+        over(sim);
+}
 
 static void go_on(struct sim *sim)
 {
     struct sim_restores *it = &extension_of(sim)->restores;
     unsigned up[SIM_NODES_MAX], count = 0;
     if (!it->active) return;
+    if (it->step == STEP_TABLES) {
+        send_tables(sim);
+        return;
+    }
+    if (it->step == STEP_COMMIT) it->rows_index = it->meta.has_tables ? it->meta.index : 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *node = &sim->nodes[n];
         if (node_up(node) && node->disk.configuration && !node->wiped) up[count++] = n;
@@ -148,7 +189,14 @@ void restores_write(const struct sim *sim, const struct sim_admin_request *admin
     const struct sim_restores *it = &extension_of(sim)->restores;
     uint64_t step = admin->restore[0];
     mp_write_array(out, 2);
-    mp_write_text(out, "restore");
+    mp_write_text(out, step == STEP_TABLES ? "tables" : "restore");
+    if (step == STEP_TABLES) {
+        struct mp_map map = mp_map_begin(out);
+        mp_write_string(mp_put(&map, "bytes"), slice_of(it->tables.data + admin->restore[1], admin->restore[2]));
+        mp_put_u64(&map, "id", it->nonce);
+        mp_put_u64(&map, "offset", admin->restore[1]);
+        return;
+    }
     mp_write_array(out, step <= STEP_CHUNK ? 4 : 2);
     mp_write_text(out, names[step]);
     mp_write_u64(out, step == STEP_BEGIN ? it->nonce : it->id);
@@ -168,7 +216,7 @@ void restores_write(const struct sim *sim, const struct sim_admin_request *admin
 
 void restores_judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
 {
-    static const char *const keys[] = {"id", "bytes", "index", "id"};
+    static const char *const keys[] = {"id", "bytes", "index", "id", "bytes"};
     struct sim *sim = node->sim;
     struct sim_restores *it = &extension_of(sim)->restores;
     uint64_t step = admin->restore[0], value = 0;
@@ -199,6 +247,14 @@ void restores_settled(struct sim *sim, const struct sim_admin_request *admin, en
 {
     struct sim_restores *it = &extension_of(sim)->restores;
     if (!it->active || sim->over) return;
+    if (it->step == STEP_TABLES) {
+        bool goes_on = outcome == OUTCOME_ANSWERED && admin->restore[2] > 0;
+        if (outcome == OUTCOME_ANSWERED && !goes_on) it->receivers |= 1u << it->receiver;
+        it->offset = goes_on ? it->offset + admin->restore[2] : 0;
+        it->receiver += !goes_on;
+        push(sim, 0, EXTENSION_RESTORE_STEP);
+        return;
+    }
     if (outcome == OUTCOME_ANSWERED) {
         it->tries = 0;
         if (it->step == STEP_COMMIT) COVER(sim, restores_done);

@@ -2,13 +2,15 @@
 #include "base/types/access.h"
 
 #include "base/hash.h"
+#include "base/msgpack/mp.h"
 #include "base/types/provenance.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
-static const char *const names[] = {"unset", "anybody", "read", "write", "operate", "admin", "node"};
+static const char *const names[] = {"unset",   "anybody", "user", "read",    "write",
+                                    "operate", "admin",   "node", "internal"};
 
 const char *role_name(enum role role)
 {
@@ -57,8 +59,19 @@ bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_
     return true;
 }
 
+/* People may choose their ids, so the hash must be one for which they cannot find a collision. */
+uint64_t access_user_owner(struct slice user)
+{
+    struct slice id;
+    uint64_t hash[2];
+    if (!mp_get_string(user, "id", &id)) return 0;
+    hash_secure(id.data, id.size, hash);
+    return hash[0] >> 2 | UINT64_C(1) << 62; /* neither a reserved owner nor that of a token */
+}
+
 uint64_t access_owner(const struct access *access)
 {
+    if (access->role == ROLE_USER) return access_user_owner(access->user);
     if (access->role <= ROLE_ANYBODY) return OWNER_ANONYMOUS;
     struct slice name = slice_text(access->name);
     bool is_reserved = slice_equal(name, slice_text("operator")) || slice_equal(name, slice_text("node"));

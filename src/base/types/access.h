@@ -16,21 +16,26 @@
 /* Each role includes those before it. UNSET: no role was assigned, which is a bug. */
 enum role {
     ROLE_UNSET,
-    ROLE_ANYBODY, /* liveness checks */
-    ROLE_READ,    /* queries, status, members, health, events, metrics */
-    ROLE_WRITE,   /* commands, sessions */
-    ROLE_OPERATE, /* members, transfer, snapshot, backup, settings */
-    ROLE_ADMIN,   /* deploy, restore, skip, tokens */
-    ROLE_NODE,    /* messages between nodes */
+    ROLE_ANYBODY,  /* liveness checks */
+    ROLE_USER,     /* a user of the app: only the commands and queries that api.access opens to users */
+    ROLE_READ,     /* queries, status, members, health, events, metrics */
+    ROLE_WRITE,    /* commands, sessions */
+    ROLE_OPERATE,  /* members, transfer, snapshot, backup, settings */
+    ROLE_ADMIN,    /* deploy, restore, skip, tokens */
+    ROLE_NODE,     /* messages between nodes */
+    ROLE_INTERNAL, /* no client has it: api.access closes a name with it */
 };
 
 #define ACCESS_NAME_MAX     64
-#define ACCESS_IDENTITY_MAX 96 /* bytes of an identity */
+#define ACCESS_IDENTITY_MAX 96   /* bytes of an identity */
+#define ACCESS_USER_MAX     4096 /* bytes of a user; as in lua/moonclave/api/authenticate.lua */
 
 struct access {
     enum role role;
     char name[ACCESS_NAME_MAX + 1]; /* a token's name, "node" or "operator"; empty: anonymous */
     uint64_t until_s;               /* expiry time, since 1970; 0: never */
+    struct slice user;              /* borrowed: the msgpack map from api.authenticate; empty unless the role is USER */
+    uint64_t user_until_ms;         /* its `expires`; 0: never */
 };
 
 const char *role_name(enum role role);                   /* "read" */
@@ -41,8 +46,9 @@ bool access_parse(struct slice identity, struct access *access);
 /* Writes the identity of a token. false: its name is not valid. */
 bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_MAX + 1]);
 /* The owner of this client's sessions and idempotency keys (base/types/provenance.h). Of a token only the name counts,
- * so a renewed token keeps them. */
+ * and of a user only the id, so renewed credentials keep them. */
 uint64_t access_owner(const struct access *access);
+uint64_t access_user_owner(struct slice user); /* the same for a user, which is a msgpack map; 0 if that is empty */
 /* Overwrites each secret and token in the text with asterisks, after its prefix (secure/secret.h). */
 void access_redact(char *text);
 

@@ -29,7 +29,7 @@
     X(PEER_SILENT,         "peer_lost",           "this leader has not heard from a server for two election timeouts: {id, silent_ms}") \
     X(PEER_HEARD,          "peer_regained",       "this leader hears from that server again: {id, silent_ms}") \
     X(SLOW_DISK,           "slow_disk",           "a write takes, or took, longer than slow_disk_ms; a second event follows once writes have been fast for a while: {count, longest_ms, slow}") \
-    X(SLOW_APPLY,          "slow_apply",          "applying an entry took longer than slow_apply_ms; a second event follows once it is fast again: {count, index, longest_ms, slow}") \
+    X(SLOW_APPLY,          "slow_apply",          "applying an entry took longer than slow_apply_ms; a second event follows once it is fast again: {command, count, index, longest_ms, slow}") \
     X(DIVERGENCE,          "divergence",          "this node's state is disputed, has diverged, is repaired, or is consistent again: {cause, index, key, ours, consistency, theirs}") \
     X(WORKER_FAILED,       "worker_failed",       "a process that runs api.lua has stalled, crashed or not started: {id, pause_ms, reason}") \
     X(TIMER_FAILED,        "timer_failed",        "a timer's command has failed or refused; at most ten events a second: {code, command, due, index, message, timer}") \

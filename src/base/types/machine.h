@@ -27,6 +27,7 @@ struct machine_entry {
     uint64_t sequence;
     bool no_growth; /* disk space is short: what makes the state larger is refused with STATE_FULL */
     bool overdrawn; /* disk space is so short that commands which call ctx.overdraw may not grow the state either */
+    bool may_drop;  /* for upgrade: the operator allows the new version to drop rows or columns of SQL tables */
 };
 
 /* The version numbers in the app's code; 0: none. */
@@ -34,11 +35,12 @@ struct machine_versions {
     int64_t from, to;
 };
 
+enum machine_seen { MACHINE_TIME = 1, MACHINE_USER = 2 };
 #define MACHINE_NEVER UINT64_MAX
 
-/* A timer that has fired, or a key that has expired. The slices are borrowed until the next one fires. */
+/* A timer that has fired, or a key or rows that have expired. The slices are borrowed until the next one fires. */
 struct machine_timer {
-    uint64_t id; /* 0: a key has expired */
+    uint64_t id; /* 0: a key has expired, or rows of the SQL table that `command` names */
     uint64_t due_ms;
     struct slice command, body; /* the name, and [name, argument] */
 };
@@ -84,7 +86,7 @@ struct machine {
     enum error_code (*load)(void *context, const struct machine_entry *entry, struct slice bundle, struct slice config,
                             struct error *error);
 
-    /* Applies one command: body is [name, arguments]. OK: reply holds the result, one msgpack value. Otherwise the
+    /* Applies one command: body is as in `struct request`. OK: reply holds the result, one msgpack value. Otherwise the
      * state is unchanged and reply holds an error body (base/types/request.h): REJECTED with the app's own error,
      * COMMAND_FAILED, NO_SUCH_COMMAND, BAD_REQUEST; STATE_FULL if the state would exceed state_bytes_max.
      *
@@ -100,19 +102,34 @@ struct machine {
 
     /* Answers one query on the present state; never changes it. Replies like apply. */
     enum error_code (*query)(void *context, struct slice body, struct buffer *reply);
+    /* Returns whether the last query, which was OK, has replied with a SELECT (base/types/select.h) for the host to
+     * run. Null if the machine never does that. */
+    bool (*selects)(void *context);
+    /* Returns whether the query of this name replies with a SELECT. It may be called while a call runs in the
+     * background. May be null. */
+    bool (*is_select)(void *context, struct slice name);
+    /* Adds the run of a SELECT to the statistics of its query. It may be called while a call runs in the background.
+     * May be null. */
+    void (*count_select)(void *context, struct slice name, uint64_t took_us, enum error_code code);
 
     /* Timers and expiries, which are part of the state. A machine without them leaves all these functions null.
      *
      * advance sets the time that queries see, and returns the time at which the first one is due, or MACHINE_NEVER.
      * fire runs the first one, before `entry` is applied, and replies like apply. With `skip`, a timer's command
-     * fails without running. saw_time: did the last query read the time? */
+     * fails without running. saw: did the last query read this field of ctx? */
     uint64_t (*advance)(void *context, uint64_t time_ms);
     enum error_code (*fire)(void *context, const struct machine_entry *entry, bool skip, struct machine_timer *timer,
                             struct buffer *reply);
     /* The time goes back by `back_ms`. The times of all timers and expiries go back by as much. */
     void (*rewind)(void *context, uint64_t back_ms);
-    bool (*saw_time)(void *context);
+    bool (*saw)(void *context, enum machine_seen field);
     struct machine_pending (*pending)(void *context);
+
+    /* Returns the changes of SQL tables (base/types/rows.h) that the entry at `index` and its timers have made. Call it
+     * once that entry is applied, whatever its type and its result: only the latest entry's changes are kept, and a
+     * restore has none. The state's hash covers all changes so far. The result is borrowed until the machine next
+     * changes. Null if the machine has no tables. */
+    struct slice (*changes)(void *context, uint64_t index);
 
     /* A hash of the whole state, updated with every change: cheap. */
     uint64_t (*hash)(void *context);
@@ -163,6 +180,9 @@ struct machine {
 
     /* Returns the peaks since the last call, for monitoring only: they may differ between nodes. May be null. */
     struct machine_peaks (*take_peaks)(void *context);
+    /* Returns the name of the command that has taken the most steps for the latest entry, which is at `index`: its own,
+     * one of its batch, or a timer's. Empty: none has run. Borrowed until the next call. May be null. */
+    struct slice (*heaviest)(void *context, uint64_t index);
 
     /* The present tree, if queries record what they read in it (state/readers.h). May be null: live queries then run
      * again after every entry. */

@@ -8,7 +8,8 @@
 
 #include <stdint.h>
 
-/* The owners that have no token. Frozen numbers: they are stored. Each token name is an owner, too (access_owner). */
+/* The owners that have no token. Frozen numbers: they are stored. Each token name and each user is an owner, too
+ * (access_owner). */
 enum {
     OWNER_OPERATOR = 0,  /* the holders of the cluster's secret; every client of a cluster without a secret */
     OWNER_NODE = 1,      /* the nodes themselves, for the Redis port */

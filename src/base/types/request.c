@@ -9,10 +9,38 @@
 #include <stdio.h>
 #include <string.h>
 
+#define ARRAY_OF_THREE 0x93
+
+void call_add_user(struct buffer *body, struct slice user)
+{
+    if (user.size == 0) return;
+    body->data[0] = ARRAY_OF_THREE;
+    buffer_append_slice(body, user);
+}
+
+struct slice call_split(struct slice body, struct slice *user)
+{
+    *user = (struct slice){0};
+    if (body.size == 0) return body;
+    struct slice call = slice_of(body.data + 1, body.size - 1);
+    struct mp_reader reader = mp_reader_of(call);
+    if (body.data[0] != ARRAY_OF_THREE || !mp_skip(&reader, NULL) || !mp_skip(&reader, NULL)) return call;
+    struct slice third = slice_of(reader.at, (size_t)(reader.end - reader.at));
+    uint32_t count;
+    if (mp_read_map(&reader, &count)) *user = third;
+    return slice_of(call.data, call.size - user->size);
+}
+
 void reply_write_error(struct buffer *out, enum error_code code, const char *message)
+{
+    reply_write_logged(out, code, "", message);
+}
+
+void reply_write_logged(struct buffer *out, enum error_code code, const char *id, const char *message)
 {
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "code", error_name(error_for_client(code)));
+    if (id[0] != 0) mp_put_text(&map, "id", id);
     mp_put_text(&map, "message", message ? message : error_help(code));
 }
 

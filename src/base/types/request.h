@@ -27,7 +27,7 @@ enum request_kind {
 enum consistency { CONSISTENCY_LINEARIZABLE = 0, CONSISTENCY_LEASE = 1, CONSISTENCY_STALE = 2 };
 
 /* `body` is the canonical msgpack array [name, arguments]: for a command, exactly the payload of its log entry, encoded
- * once by its sender. Borrowed for the call. */
+ * once by its sender. The call of a user is [name, arguments, user]. Borrowed for the call. */
 struct request {
     enum request_kind kind;
     enum consistency consistency;
@@ -38,6 +38,11 @@ struct request {
     uint64_t term; /* a fence: only this node may do the request, if this is its host_fence_term. 0: any leader may */
     struct provenance provenance; /* used only by SESSION, KEYED, and a command in a session */
 };
+
+/* Makes the body [name, arguments] in the buffer the call of this user. Does nothing if `user` is empty. */
+void call_add_user(struct buffer *body, struct slice user);
+/* Returns the bytes of a body's name and arguments. *user is its user, or empty. */
+struct slice call_split(struct slice body, struct slice *user);
 
 /* `code` OK: body is the result, one msgpack value. Otherwise body is a msgpack map with at least "code" and "message";
  * for REJECTED, "code" is the app's own. Borrowed for the call. */
@@ -54,6 +59,8 @@ int reply_http_status(const struct reply *reply);
 /* Writes the body of an error reply: {"code": ..., "message": ...}. The code is the one for clients
  * (error_for_client). A null message means the default message of `code`. */
 void reply_write_error(struct buffer *out, enum error_code code, const char *message);
+/* The same with the `id` of a line in the node's log, unless that is empty. */
+void reply_write_logged(struct buffer *out, enum error_code code, const char *id, const char *message);
 
 /* ---- exactly once ---- */
 
@@ -132,7 +139,8 @@ struct http_response {
     size_t header_count;
     enum http_body kind;
     struct slice body;
-    const char *origin; /* a web page of this origin may read the answer; null: only one of this node's */
+    const char *cors; /* whole lines of headers that let a page of another origin read the answer, or null */
+    bool is_private;  /* the answer is for one user, so caches may not reuse it, unless a header allows that */
 };
 
 #endif

@@ -23,6 +23,13 @@ void *new_object(lua_State *L, const char *type, size_t size, int user_values)
     return object;
 }
 
+FILE *check_file(lua_State *L, int argument)
+{
+    const luaL_Stream *stream = luaL_checkudata(L, argument, LUA_FILEHANDLE);
+    luaL_argcheck(L, stream->closef != NULL, argument, "the file is closed");
+    return stream->f;
+}
+
 struct slice check_slice(lua_State *L, int argument)
 {
     luaL_checkstring(L, argument);

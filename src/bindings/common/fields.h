@@ -21,6 +21,7 @@ void *new_object(lua_State *L, const char *type, size_t size, int user_values);
 
 /* Returns the bytes of a string argument. They are valid while the string is on the stack. */
 struct slice check_slice(lua_State *L, int argument);
+FILE *check_file(lua_State *L, int argument); /* The argument is an open file of Lua's `io`. */
 
 /* ---- results; a function that returns an int returns the number of values that it has pushed ---- */
 

@@ -11,6 +11,8 @@ const struct field machine_entry_fields[] = {
     {"session", FIELD_PLAIN(struct machine_entry, session)},
     {"sequence", FIELD_PLAIN(struct machine_entry, sequence)},
     {"fence_offset", FIELD_PLAIN(struct machine_entry, fence_offset)},
+    {"no_growth", FIELD_PLAIN(struct machine_entry, no_growth)},
+    {"may_drop", FIELD_PLAIN(struct machine_entry, may_drop)},
     {0},
 };
 
@@ -53,14 +55,26 @@ int push_reply(lua_State *L, enum error_code code, struct buffer *reply)
     return 3;
 }
 
+bool check_user(lua_State *L, int at)
+{
+    if (lua_isnil(L, at)) return false;
+    if (!lua_istable(L, at) || lua_getfield(L, at, "id") != LUA_TSTRING)
+        luaL_error(L, "a user is a table with a string id, as in { id = \"ann\" }");
+    lua_pop(L, 1);
+    return true;
+}
+
 struct slice check_body(lua_State *L, int at)
 {
-    lua_createtable(L, 2, 0);
-    lua_pushvalue(L, at);
-    lua_rawseti(L, -2, 1);
-    if (!lua_isnoneornil(L, at + 1)) {
-        lua_pushvalue(L, at + 1);
-        lua_rawseti(L, -2, 2);
+    lua_settop(L, at + 2);
+    if (check_user(L, at + 2) && lua_isnil(L, at + 1)) {
+        lua_newtable(L);
+        lua_replace(L, at + 1);
+    }
+    lua_createtable(L, 3, 0);
+    for (int i = 0; i < 3; i++) {
+        lua_pushvalue(L, at + i);
+        lua_rawseti(L, -2, i + 1);
     }
     return push_encoded(L, lua_gettop(L));
 }

@@ -25,7 +25,8 @@ struct machine_object *check_machine(lua_State *L, int at);
 struct machine_entry check_entry(lua_State *L, int at);
 /* Sets the settings of a new cluster, and then those of the table {name = value}, if there is one. */
 void read_settings(lua_State *L, int at, struct settings *settings);
-/* Pushes and returns the body of a request. Its name is at `at`, and its arguments, if any, come next. */
+bool check_user(lua_State *L, int at); /* Returns false for nil. Raises unless it is a table with an id. */
+/* Pushes and returns the body of a request. Its name is at `at`. Its arguments and its user, if any, come next. */
 struct slice check_body(lua_State *L, int at);
 
 /* Pushes the name of the code, and the error's text or nil. */

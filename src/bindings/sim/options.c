@@ -2,6 +2,8 @@
  * Reads the options of a simulation from a Lua table, and calls the functions among them for the simulator.
  */
 #include "bindings/sim/simulation.h"
+
+#include "bindings/common/machine.h"
 #include "script/values.h"
 #include "sim/extension.h"
 
@@ -35,19 +37,21 @@ static bool end_call(struct simulation *self, int arguments, int results)
 void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask)
 {
     static const char *const kinds[] = {"command", "query", NULL};
-    lua_settop(L, at + 4);
+    lua_settop(L, at + 5);
     ask->kind = (enum request_kind)luaL_checkoption(L, at, NULL, kinds);
     ask->consistency = (enum consistency)luaL_checkoption(L, at + 3, "linearizable", consistencies);
     lua_Integer timeout = luaL_optinteger(L, at + 4, 0);
     luaL_argcheck(L, timeout >= 0 && timeout <= UINT32_MAX, at + 4, "milliseconds");
     ask->timeout_ms = (uint32_t)timeout;
     buffer_clear(body);
-    mp_write_array(body, 2);
+    bool has_user = check_user(L, at + 5);
+    mp_write_array(body, 2 + has_user);
     mp_write_string(body, check_slice(L, at + 1));
     if (lua_isnil(L, at + 2))
         mp_write_map(body, 0);
     else
         value_encode(L, at + 2, body);
+    if (has_user) value_encode(L, at + 5, body);
     ask->body = buffer_slice(body);
 }
 
@@ -69,7 +73,7 @@ static bool on_next(void *context, unsigned client, uint64_t random, struct sim_
     lua_rotate(L, top + 1, -1);
     push_u64(L, client);
     push_u64(L, random);
-    bool asks = end_call(context, 2, 5) && lua_toboolean(L, -5) && end_call(context, 7, 0);
+    bool asks = end_call(context, 2, 6) && lua_toboolean(L, -6) && end_call(context, 8, 0);
     lua_settop(L, top);
     return asks;
 }
@@ -88,16 +92,18 @@ static void on_ended(void *context, const struct sim_operation *operation)
     if (query) set_text(L, "consistency", consistencies[operation->consistency]);
     struct mp_reader reader = mp_reader_of(operation->body);
     uint32_t two;
-    struct slice name, arguments;
+    struct slice name, arguments, user;
     if (mp_read_array(&reader, &two) && mp_read_string(&reader, &name) && mp_skip(&reader, &arguments)) {
         set_slice(L, "name", name);
         set_data(L, "arguments", arguments);
+        if (mp_skip(&reader, &user)) set_data(L, "user", user);
     }
     set_text(L, "outcome", outcomes[operation->outcome]);
     if (operation->reply.size > 0) set_data(L, operation->code == ERROR_OK ? "result" : "error", operation->reply);
     set_u64(L, "invoked_us", operation->invoked_us);
     set_u64(L, "returned_us", operation->returned_us);
-    if (query && operation->outcome == OUTCOME_ANSWERED) set_u64(L, "time", operation->time_ms);
+    if ((query && operation->outcome == OUTCOME_ANSWERED) || operation->number == 0)
+        set_u64(L, "time", operation->time_ms);
     if (operation->index > 0 || (query && operation->consistency != CONSISTENCY_STALE))
         set_u64(L, "index", operation->index);
     end_call(context, 1, 0);
@@ -154,6 +160,22 @@ static void on_moment(void *context, const struct sim_moment *moment)
     int function = lua_gettop(L);
     push_moment(L, moment);
     end_call(context, lua_gettop(L) - function, 0);
+}
+
+uint64_t simulation_tell(struct simulation *self, unsigned node, const char *what, uint64_t number, struct slice bytes,
+                         struct buffer *out)
+{
+    lua_State *L = begin_call(self, "front");
+    if (!L) return 0;
+    push_u64(L, node);
+    push_text(L, what);
+    push_u64(L, number);
+    push_slice(L, bytes);
+    if (!end_call(self, 4, 2)) return 0;
+    if (out) buffer_append_slice(out, value_text(L, -2));
+    number = (uint64_t)lua_tointeger(L, -1);
+    lua_pop(L, 2);
+    return number;
 }
 
 static void on_trace(void *context, const char *line)
@@ -221,6 +243,7 @@ static void read_plain_options(lua_State *L, struct sim_options *options)
         {"outcome_only", AT(outcome_only)},
         {"poison", AT(poison)},
         {"copies", AT(copies)},
+        {"frequent", AT(frequent)},
         {"late", AT(late)},
         {"slow_links", AT(slow_links)},
         {"long_calls", AT(long_calls)},
@@ -232,6 +255,7 @@ static void read_plain_options(lua_State *L, struct sim_options *options)
         {"only_faults", AT(trim.only_faults)},
         {"only_asks", AT(trim.only_asks)},
         {"bundle", AT(bundle)},
+        {"config", AT(config)},
         {"next_bundle", AT(next)},
         {0},
     };
@@ -266,5 +290,7 @@ void simulation_read_options(lua_State *L, struct simulation *self)
     if (!options->workload && !sim_extension) luaL_error(L, "an app is missing: app = \"examples/kv\"");
     if (has_field(L, 2, "struck")) options->struck = on_struck;
     if (has_field(L, 2, "moment")) options->moment = on_moment;
+    if (options->manual && has_field(L, 2, "front")) options->front = &simulation_front;
+    if (has_field(L, 2, "secret_file")) self->secret_file = field_text(L, 2, "secret_file");
     read_trace(L, self);
 }

@@ -23,9 +23,10 @@ struct simulation {
     bool failed;     /* a callback has raised an error: USER_FAILURE */
     struct sim_options options;
     struct sim_workload workload;
-    struct buffer ask;   /* the body being asked */
-    struct buffer lines; /* of the trace */
-    FILE *file;          /* of the trace, instead of `lines` */
+    struct buffer ask;       /* the body being asked */
+    struct buffer lines;     /* of the trace */
+    FILE *file;              /* of the trace, instead of `lines` */
+    const char *secret_file; /* of the fronts, borrowed from the options; or null */
 };
 
 /* ---- options.c ---- */
@@ -34,6 +35,15 @@ struct simulation {
 void simulation_read_options(lua_State *L, struct simulation *self);
 /* Reads kind, name, arguments [, consistency [, timeout_ms]] from index `at` on. The request's body is in `body`. */
 void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask);
+
+/* Calls the option `front` (lua/moonclave/sim/front.lua). Appends its first result to `out`, and returns its second. */
+uint64_t simulation_tell(struct simulation *self, unsigned node, const char *what, uint64_t number, struct slice bytes,
+                         struct buffer *out);
+
+/* ---- front.c ---- */
+extern const struct sim_front simulation_front;
+/* Opens an HTTP connection with this number, and sends the bytes. false: the node is down, or no socket is left. */
+bool simulation_send(struct sim *sim, unsigned node, uint64_t number, struct slice bytes);
 
 /* ---- moments.c ---- */
 /* Pushes the moment's time, step and kind, and then the values of its format. */

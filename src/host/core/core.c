@@ -118,6 +118,7 @@ struct raft_settings core_settings(const struct host *host)
         .snapshot_chunk_bytes = host->settings.snapshot_chunk_bytes,
         .snapshot_window = host->settings.snapshot_window,
         .trailing_entries = host->settings.trailing_entries,
+        .holds_offers = host->holds_offers,
         .keep = host->space.keep,
     };
 }

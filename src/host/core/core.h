@@ -25,6 +25,7 @@ struct slow_phase {
     bool on;
     uint64_t count, longest_us;
     raft_index index; /* SLOW_APPLY: the slowest entry */
+    char command[64]; /* and its heaviest command, cut to fit; empty: it ran none */
     uint64_t last_us; /* the last slow operation */
 };
 
@@ -117,6 +118,8 @@ struct host {
     uint64_t persist_done;  /* the last sequence that is durable or rolled back */
     uint64_t persist_noted; /* a durable sequence that is not yet reported to the core; 0: none */
     bool disk_full;
+    bool holds_offers; /* a follower is fetching the SQL tables for the snapshot that this node offers it */
+    bool lacks_rows;   /* nothing is applied until a copy of the SQL tables has arrived */
 
     /* What the core last reported. */
     enum raft_role role;
@@ -147,6 +150,7 @@ struct host {
     struct snapshots *snapshots;
     struct staged *staged;
     struct system *system;
+    struct tables *tables;
     struct bootstrap *bootstrap; /* members/members.h */
     struct policy *policy;
     struct roster *roster;
@@ -238,7 +242,7 @@ void answer_at_limit(struct host *host, struct waiter *waiter, enum limit limit)
 /* ---- monitor.c ---- */
 void monitor_turn(struct host *host);
 uint64_t monitor_wakes_us(const struct host *host); /* Returns when the monitor needs its next turn. */
-bool disk_blocked(const struct host *host); /* The disk is full or stalled, so nothing is applied here for now. */
+bool disk_blocked(const struct host *host); /* The disk is full, stalls or lacks rows: nothing is applied for now. */
 void monitor_write_commit_latency(const struct host *host, struct buffer *out);
 /* The other folders report what has happened through these. */
 void monitor_write_started(struct host *host);

@@ -10,6 +10,7 @@
 #include "host/core/core.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 
 #define FAST_AGAIN_US           UINT64_C(10000000) /* a slow phase ends after this time without a slow operation */
 #define TRANSFER_RETRY_TIMEOUTS 4                  /* election timeouts until a leader with a slow disk tries again */
@@ -26,6 +27,7 @@ static void report_phase(struct host *host, const struct slow_phase *phase, enum
 {
     bool applies = type == EVENT_SLOW_APPLY;
     struct mp_map data = scratch_map(host);
+    if (phase->command[0] != 0) mp_put_text(&data, "command", phase->command);
     mp_put_u64(&data, "count", phase->count);
     if (applies) mp_put_u64(&data, "index", phase->index);
     mp_put_u64(&data, "longest_ms", phase->longest_us / 1000);
@@ -44,14 +46,19 @@ static void note_slow(struct host *host, struct slow_phase *phase, enum event_ty
     if (took_us >= phase->longest_us) {
         phase->longest_us = took_us;
         phase->index = index;
+        bool has_name = type == EVENT_SLOW_APPLY && host->machine.heaviest != NULL;
+        struct slice name = has_name ? host->machine.heaviest(host->machine.context, index) : slice_text("");
+        name = utf8_for_message(name, sizeof phase->command - 1);
+        snprintf(phase->command, sizeof phase->command, "%.*s", (int)name.size, (const char *)name.data);
     }
     if (type == EVENT_SLOW_DISK)
         host->counters.slow_writes++;
     else
         host->counters.slow_applies++;
     if (!begins) return;
-    host_log(host, LOG_LEVEL_WARN, "%s: %" PRIu64 " ms (the limit is %s)",
+    host_log(host, LOG_LEVEL_WARN, "%s: %" PRIu64 " ms%s%s (the limit is %s)",
              type == EVENT_SLOW_DISK ? "the disk is slow" : "applying is slow", took_us / 1000,
+             phase->command[0] != 0 ? " in the command " : "", phase->command,
              type == EVENT_SLOW_DISK ? "slow_disk_ms" : "slow_apply_ms");
     report_phase(host, phase, type);
 }
@@ -61,9 +68,9 @@ static void end_phase(struct host *host, struct slow_phase *phase, enum event_ty
     bool waits = type == EVENT_SLOW_DISK && host->monitor.disk_counted;
     if (!phase->on || waits || host->now_us < phase->last_us + FAST_AGAIN_US) return;
     phase->on = false;
-    host_log(host, LOG_LEVEL_INFO, "%s: it was slow %" PRIu64 " times, %" PRIu64 " ms at most",
+    host_log(host, LOG_LEVEL_INFO, "%s: it was slow %" PRIu64 " times, %" PRIu64 " ms at most%s%s",
              type == EVENT_SLOW_DISK ? "the disk is fast again" : "applying is fast again", phase->count,
-             phase->longest_us / 1000);
+             phase->longest_us / 1000, phase->command[0] != 0 ? " in the command " : "", phase->command);
     report_phase(host, phase, type);
 }
 
@@ -100,7 +107,7 @@ static uint64_t disk_waits_us(const struct host *host)
 
 bool disk_blocked(const struct host *host)
 {
-    return host->disk_full || disk_waits_us(host) >= timeouts_us(host, 1);
+    return host->disk_full || host->lacks_rows || disk_waits_us(host) >= timeouts_us(host, 1);
 }
 
 /* A write that is still pending counts as slow, too. */

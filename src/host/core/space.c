@@ -43,6 +43,11 @@ uint64_t space_pending_max(const struct space *space, uint64_t total)
     return less(total, 2 * space->high + space->disk.overhead_bytes) / LOG_FACTOR;
 }
 
+uint64_t space_log_max(const struct space *space, uint64_t total)
+{
+    return less(total, 2 * space->low + space->disk.overhead_bytes) / 2;
+}
+
 uint64_t space_total(const struct space *space)
 {
     return space->disk.free_bytes + space->disk.log_bytes + space->disk.snapshot_bytes;
@@ -58,11 +63,13 @@ uint64_t space_older(const struct space *space)
     return less(space->disk.snapshot_bytes + space->unmeasured.snapshots, space->newest);
 }
 
-/* Older snapshots count as a part of the reserve, because they can be deleted before the next one begins. The floor is
- * half of the store's overhead, and a 32nd of the next snapshot. */
+/* Each entry that is not applied yet may add its bytes to the next snapshot. Older snapshots count as a part of the
+ * reserve, because they can be deleted before the next one begins. The floor is half of the store's overhead, and a
+ * 32nd of the next snapshot. */
 uint64_t space_room(const struct space *space)
 {
-    uint64_t next = space->high > space->offered ? space->high : space->offered;
+    uint64_t next = space->high + space->unapplied.older + space->unapplied.newer;
+    if (next < space->offered) next = space->offered;
     uint64_t reserve = space->taking ? less(space->begun.size, space->written) : less(next, space_older(space));
     return less(space_free(space), reserve + space->disk.overhead_bytes / 2 + next / 32);
 }
@@ -96,15 +103,24 @@ void space_estimate(struct space *space, uint64_t weight)
 }
 
 /* What was added since the last snapshot is expected to be like what that snapshot holds. */
-struct limit_use space_limit(const struct space *space)
+uint64_t space_needed(const struct space *space)
 {
     const struct space_sample *sample = &space->sample;
-    if (!space->known) return (struct limit_use){0};
     double ratio = sample->weight > sample->size ? (double)sample->size / (double)sample->weight : 1;
     uint64_t size =
         space->low + (space->weight > sample->weight ? (uint64_t)((double)(space->high - space->low) * ratio) : 0);
     if (size < space->offered) size = space->offered;
-    return (struct limit_use){host_disk_needed(size, space->disk.overhead_bytes), space_total(space)};
+    return host_disk_needed(size, space->disk.overhead_bytes) + space->tables_reserve;
+}
+
+/* A command can make the state grow by far more than its own size, so the next snapshot may no longer fit beside the
+ * log. The node then needs space for that log too, since only a snapshot makes it shorter. */
+struct limit_use space_limit(const struct space *space)
+{
+    if (!space->known) return (struct limit_use){0};
+    bool blocked =
+        !space->taking && space->keep == RAFT_KEEP_NOTHING && !space_fits(space, space->low, space_older(space));
+    return (struct limit_use){space_needed(space) + (blocked ? space->disk.log_bytes : 0), space_total(space)};
 }
 
 /* Seven eighths of the room are given out as the snapshot advances. So entries slow down evenly, and none waits for

@@ -30,9 +30,16 @@ struct space {
     bool measured, known, measuring; /* a measurement has ended; the last one had a result; one is pending */
     struct host_disk disk;
     uint64_t asked_us, measure_us; /* when the last measurement was asked for, and when the next is due */
+    uint64_t measured_us;          /* when the last one that has ended was asked for */
     struct space_writes {
         uint64_t log, snapshots;
     } unmeasured, asked; /* `asked` is the part that the pending measurement includes */
+
+    /* Measured entries that may not be applied yet: `older` are those up to `index`, and `newer` those after it. */
+    struct space_unapplied {
+        uint64_t older, newer;
+        raft_index index;
+    } unapplied;
 
     /* Snapshots. */
     struct space_sample sample;   /* of the last one that was taken, restored or did not fit */
@@ -54,11 +61,13 @@ struct space {
     uint64_t wanted;       /* the room that such entries need; 0: none wait */
     uint64_t exhausted_us; /* since when the room is used up although no snapshot is being written; 0: it is not */
     enum raft_keep keep;
-    uint64_t size_max;    /* the largest snapshot that the voters' disks allow */
-    uint64_t pending_max; /* the most uncommitted entries that those disks can take */
-    bool log_fits;        /* the disks of a majority hold the log since the newest snapshot beside the next one */
-    bool stuck;           /* neither this disk nor those of a majority hold the next snapshot */
-    uint64_t probe_us;    /* when a follower without room next answers an append */
+    uint64_t tables_reserve; /* must stay free for the SQL tables */
+    uint64_t size_max;       /* the largest snapshot that the voters' disks allow */
+    uint64_t pending_max;    /* the most uncommitted entries that those disks can take */
+    uint64_t log_max;        /* the most entries since a snapshot that those disks can take besides */
+    bool log_fits;           /* the disks of a majority hold the log since the newest snapshot beside the next one */
+    bool stuck;              /* neither this disk nor those of a majority hold the next snapshot */
+    uint64_t probe_us;       /* when a follower without room next answers an append */
 };
 
 uint64_t space_total(const struct space *space); /* Returns the space that the node has or can get. */
@@ -76,8 +85,10 @@ bool space_holds(const struct space *space, uint64_t total);
 bool space_holds_log(const struct space *space, uint64_t total, uint64_t log_bytes); /* And this log beside them? */
 /* Returns how many bytes of entries such a disk can take while none is applied. */
 uint64_t space_pending_max(const struct space *space, uint64_t total);
+uint64_t space_log_max(const struct space *space, uint64_t total); /* Returns half of what such a disk has for a log. */
 void space_estimate(struct space *space, uint64_t weight); /* Sets `low` and `high` for a state of this weight. */
-struct limit_use space_limit(const struct space *space);   /* Returns what the node needs, and space_total. */
+uint64_t space_needed(const struct space *space);          /* Returns the disk with which the plan works well. */
+struct limit_use space_limit(const struct space *space);   /* Returns what the node needs now, and space_total. */
 /* Returns how many of these entries may be appended now. If none may, the plan makes room for the first one. `pending`
  * is the size of the entries that were admitted before and are still under way. */
 size_t space_admit(struct space *space, const struct raft_entry *entries, size_t count, uint64_t pending);

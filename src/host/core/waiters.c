@@ -88,6 +88,12 @@ void waiter_wake_at(struct waiters *waiters, struct waiter *waiter, uint64_t wak
     if (waiter->wake_us > before_us) heap_down(waiters, waiter->heap_index);
 }
 
+void waiter_end_by(struct waiters *waiters, struct waiter *waiter, uint64_t at_us)
+{
+    if (at_us < waiter->deadline_us) waiter->deadline_us = at_us;
+    waiter_wake_at(waiters, waiter, waiter->wake_us);
+}
+
 static void heap_add(struct waiters *waiters, struct waiter *waiter)
 {
     waiters->heap = memory_grow(waiters->heap, waiters->count, &waiters->heap_capacity, sizeof *waiters->heap);
@@ -222,7 +228,7 @@ void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_sta
     waiter_move_to(waiters, waiter, state, &waiters->lists[state]);
 }
 
-/* The number means something only in PROPOSED or FORWARDED, so a move removes it. */
+/* The number means something only in PROPOSED, FORWARDED or SELECTING, so a move removes it. */
 void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state, struct waiter_list *list)
 {
     if (waiter->in_table[WAITERS_BY_NUMBER]) waiter_index_remove(waiters, WAITERS_BY_NUMBER, waiter);

@@ -20,8 +20,9 @@ enum waiter_state {
     WAITER_SNAPSHOT,  /* waits for the snapshot at `number`; 0: the next one */
     WAITER_PROPOSED,  /* in the log at (number, term), not yet applied */
     WAITER_FORWARDED, /* sent to the leader `peer` with the request id `number` */
-    WAITER_LONG,      /* a query that waits for its turn in the background */
-    WAITER_RUNNING,   /* the query that runs in the background */
+    WAITER_LONG,      /* a query, or the check of a deploy, that waits for the background */
+    WAITER_SELECTING, /* a query whose SELECT has the token `number` */
+    WAITER_RUNNING,   /* the one that runs in the background */
     WAITER_READING,   /* in a read round */
     WAITER_POSTPONED, /* a query that waits for memory for its large result */
     WAITER_WATCHING,  /* a live query, in the list of its view */
@@ -66,8 +67,11 @@ struct waiter {
     uint64_t again_until_us; /* a command may be sent again until then; 0: never */
     uint8_t attempts;        /* number of forwards */
     bool uncertain;          /* an earlier attempt without an answer may have been proposed */
-    bool doubted; /* FORWARDED: the request or its reply may be lost, so it does not wait until its deadline */
-    bool live;    /* a live query, which waits until live_until_us for another hash than live_hash */
+    bool doubted;   /* FORWARDED: the request or its reply may be lost, so it does not wait until its deadline */
+    bool live;      /* a live query, which waits until live_until_us for another hash than live_hash */
+    bool in_select; /* WATCHING: the SELECT that its view runs is recent enough for it */
+    bool deserted;  /* a SELECT whose client has probably left: see host_client_ended */
+    bool checked;   /* a deploy that has passed ports.check_selects */
     uint64_t live_hash, live_until_us;
     uint64_t live_min_ms;     /* the replicated time that a live or long query needs, if the time matters */
     struct raft_payload body; /* a reference; dropped once it is in the log, unless it may be sent again */
@@ -107,7 +111,8 @@ void waiter_free(struct waiters *waiters, struct waiter *waiter);
 void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_state state);
 void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state, struct waiter_list *list);
 void waiter_wake_at(struct waiters *waiters, struct waiter *waiter, uint64_t wake_us);
-void waiter_expect(struct waiters *waiters, struct waiter *waiter, size_t bytes); /* Sets its expected_bytes. */
+void waiter_end_by(struct waiters *waiters, struct waiter *waiter, uint64_t at_us); /* May shorten its deadline. */
+void waiter_expect(struct waiters *waiters, struct waiter *waiter, size_t bytes);   /* Sets its expected_bytes. */
 void waiter_drop_body(struct waiter *waiter);
 /* Returns whether the request is in a session or under a key, and so is done once even if it is proposed again. */
 bool waiter_is_deduplicated(const struct waiter *waiter);

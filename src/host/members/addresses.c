@@ -113,7 +113,7 @@ void address_on_hello(struct host *host, struct member *member, const struct hel
     bool taken = address_is_taken(host, member); /* then the transport does not know this member */
     bool moves = strcmp(member_address(member), stated) != 0;
     if (hello->boot_id == member->boot_id) member->answered = true;
-    if (hello->boot_id != member->boot_id) member->probed_us = 0;
+    if (hello->boot_id != member->boot_id) member->probed_us = member->leaving_until_us = 0;
     member->boot_id = hello->boot_id;
     count_alternations(member, hello->boot_id);
     member->greeted = true;

@@ -12,6 +12,12 @@
  * An uninitialized node with --join asks a member, which names the leader. Once the leader has added it, the node
  * stores the first configuration of the cluster, which does not contain it, and receives the log from there on. If it
  * crashes before that and asks again, the leader answers that it is a member already, or that it was removed meanwhile.
+ *
+ * With --auto-join, a node of --peers gathers as above, until it learns of a cluster that it has not founded. From then
+ * on it behaves as with --join, and its hello has no list, so that the others cannot found a cluster with it either. A
+ * node that is not in the list joins from the start, and so does one that was removed. Founding always needs every node
+ * of the list, uninitialized. All of them may have lost their data while later members live. So --join may name such
+ * members in addition, and they get some time to answer before a cluster is founded.
  */
 #include "host/members/members.h"
 
@@ -25,6 +31,7 @@
 #include <string.h>
 
 #define CANDIDATES_MAX 64
+#define FOUND_TIMEOUTS 3 /* election timeouts that founders wait for the nodes of --join */
 #define MIB            (UINT64_C(1) << 20)
 
 /* ---- the list of --peers or --join ---- */
@@ -59,16 +66,19 @@ static int compare_candidates(const void *a, const void *b)
     return strcmp(((const struct candidate *)a)->address, ((const struct candidate *)b)->address);
 }
 
-static enum error_code parse_peers(struct host *host, const char *const *list, size_t count)
+/* Appends the list to the candidates, sorted. */
+static enum error_code parse_peers(struct host *host, const char *flag, const char *const *list, size_t count)
 {
     struct bootstrap *bootstrap = host->bootstrap;
-    const char *flag = bootstrap->joining ? "--join" : "--peers";
-    bootstrap->candidates = memory_zero(count, sizeof *bootstrap->candidates);
+    if (count == 0) return ERROR_OK;
+    size_t before = bootstrap->count;
+    bootstrap->candidates = memory_resize(bootstrap->candidates, before + count, sizeof *bootstrap->candidates);
     for (size_t i = 0; i < count; i++) {
         struct candidate *candidate = &bootstrap->candidates[bootstrap->count++];
+        *candidate = (struct candidate){0};
         if (parse_peer(flag, candidate, list[i], &bootstrap->error) != ERROR_OK) return bootstrap->error.code;
     }
-    qsort(bootstrap->candidates, bootstrap->count, sizeof *bootstrap->candidates, compare_candidates);
+    qsort(bootstrap->candidates + before, count, sizeof *bootstrap->candidates, compare_candidates);
     return ERROR_OK;
 }
 
@@ -94,7 +104,7 @@ static enum error_code check_peers(struct host *host)
 
 static void describe_list(const struct bootstrap *bootstrap, struct buffer *out)
 {
-    for (size_t i = 0; i < bootstrap->count; i++) {
+    for (size_t i = 0; i < bootstrap->founder_count; i++) {
         buffer_append_format(out, "%s%s", i > 0 ? "," : "", bootstrap->candidates[i].address);
     }
 }
@@ -122,14 +132,17 @@ static struct candidate *add_candidate(struct bootstrap *bootstrap, const char *
 
 void bootstrap_init(struct host *host, const struct host_options *options)
 {
-    bool joins = options->join_count > 0; /* unused on a member */
-    size_t count = joins ? options->join_count : options->peer_count;
-    host->bootstrap->joining = joins;
-    buffer_append_slice(&host->bootstrap->labels, options->labels);
-    if (count == 0) return;
-    if (parse_peers(host, joins ? options->join : options->peers, count) != ERROR_OK || joins) return;
-    check_peers(host);
-    host->bootstrap->peers_hash = hash_of_list(host->bootstrap);
+    struct bootstrap *bootstrap = host->bootstrap;
+    bootstrap->joining = options->join_count > 0 || options->auto_join; /* unused on a member */
+    buffer_append_slice(&bootstrap->labels, options->labels);
+    if (parse_peers(host, "--peers", options->peers, options->peer_count) != ERROR_OK) return;
+    bootstrap->founder_count = bootstrap->count;
+    bool may_found = options->auto_join && !options->was_removed && find_candidate(bootstrap, host->address) != NULL;
+    if (bootstrap->count > 0 && (may_found || !bootstrap->joining)) {
+        if (check_peers(host) != ERROR_OK) return;
+        bootstrap->peers_hash = hash_of_list(bootstrap);
+    }
+    parse_peers(host, "--join", options->join, options->join_count);
 }
 
 void bootstrap_deinit(struct host *host)
@@ -172,12 +185,6 @@ void core_start(struct host *host, const struct raft_durable *durable)
     if (durable->snapshot.index > 0) restore_begin(host, &durable->snapshot);
     host_step(host, &event);
     assert(host->dead || host->roster->member_count > 0); /* the core has reported the configuration */
-}
-
-void bootstrap_timer(struct host *host)
-{
-    if (host->bootstrap->stage != BOOTSTRAP_REFUSED || host->wiped) return;
-    if (host_now(host) >= host->bootstrap->retry_us) store(host);
 }
 
 /* ---- members without a leader ---- */
@@ -223,6 +230,27 @@ static bool is_new_warning(uint64_t *last_hash, const struct error *error)
     return *last_hash != before;
 }
 
+/* The cluster exists already. The candidates that have answered so far were uninitialized, so none of them is asked. */
+static void stop_gathering(struct host *host, const char *by)
+{
+    struct bootstrap *bootstrap = host->bootstrap;
+    if (bootstrap->stage != BOOTSTRAP_GATHERING) return;
+    host_log(host, LOG_LEVEL_INFO, "%s belongs to a cluster already: this node asks to join it", by);
+    bootstrap->stage = BOOTSTRAP_JOINING;
+    bootstrap->peers_hash = 0;
+    for (size_t i = 0; i < bootstrap->count; i++) bootstrap->candidates[i].id = raft_id_of("");
+    members_update_peers(host);
+}
+
+/* A node that may join keeps asking: the server that had its id may be removed at any time. */
+void bootstrap_on_wiped(struct host *host, const char *by)
+{
+    if (host->bootstrap->joining)
+        stop_gathering(host, by);
+    else
+        host_lost_its_data(host, by);
+}
+
 /* Takes the hello of a member of the cluster to join. Its first configuration is stored once this node has been
  * added. */
 static enum error_code meet_member(struct host *host, const struct hello *hello, struct error *error)
@@ -232,6 +260,7 @@ static enum error_code meet_member(struct host *host, const struct hello *hello,
         return error_set(error, ERROR_ID_MISMATCH,
                          "%s belongs to cluster %016" PRIx64 ", another one of --join to %016" PRIx64,
                          hello->identity.id, hello->identity.cluster, bootstrap->cluster);
+    stop_gathering(host, hello->identity.id);
     bootstrap->cluster = hello->identity.cluster;
     buffer_clear(&host->first_configuration);
     buffer_append_slice(&host->first_configuration, hello->configuration);
@@ -301,6 +330,7 @@ uint64_t bootstrap_wakes_us(const struct host *host)
     const struct bootstrap *bootstrap = host->bootstrap;
     if (host->wiped) return 0;
     if (bootstrap->stage == BOOTSTRAP_REFUSED) return bootstrap->retry_us;
+    if (bootstrap->stage == BOOTSTRAP_GATHERING) return bootstrap->found_us;
     return bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->target) ? bootstrap->ask_us : 0;
 }
 
@@ -378,11 +408,12 @@ static void store_when_complete(struct host *host)
 {
     struct bootstrap *bootstrap = host->bootstrap;
     struct raft_configuration first;
-    for (size_t i = 0; i < bootstrap->count; i++) {
+    if (bootstrap->found_us != 0) return;
+    for (size_t i = 0; i < bootstrap->founder_count; i++) {
         if (raft_id_none(&bootstrap->candidates[i].id)) return;
     }
     raft_configuration_init(&first);
-    for (size_t i = 0; i < bootstrap->count; i++) {
+    for (size_t i = 0; i < bootstrap->founder_count; i++) {
         const struct candidate *candidate = &bootstrap->candidates[i];
         enum error_code code = raft_configuration_add(&first, candidate->id.text, candidate->incarnation,
                                                       candidate->address, RAFT_VOTER, NULL);
@@ -392,6 +423,17 @@ static void store_when_complete(struct host *host)
     raft_configuration_encode(&first, &host->first_configuration);
     raft_configuration_deinit(&first);
     store(host);
+}
+
+void bootstrap_timer(struct host *host)
+{
+    struct bootstrap *bootstrap = host->bootstrap;
+    if (host->wiped) return;
+    if (bootstrap->stage == BOOTSTRAP_REFUSED && host_now(host) >= bootstrap->retry_us) store(host);
+    if (bootstrap->stage != BOOTSTRAP_GATHERING || bootstrap->found_us == 0 || host_now(host) < bootstrap->found_us)
+        return;
+    bootstrap->found_us = 0;
+    store_when_complete(host);
 }
 
 void bootstrap_begin(struct host *host)
@@ -405,13 +447,17 @@ void bootstrap_begin(struct host *host)
         host_fatal(host, &bootstrap->error);
         return;
     }
-    bootstrap->stage = bootstrap->joining ? BOOTSTRAP_JOINING : BOOTSTRAP_GATHERING;
-    if (bootstrap->joining)
-        host_log(host, LOG_LEVEL_INFO, "uninitialized: asks to join the cluster of --join");
-    else if (bootstrap->count > 1)
-        host_log(host, LOG_LEVEL_INFO, "uninitialized: waits for the %zu other nodes of --peers", bootstrap->count - 1);
+    bool founds = bootstrap->peers_hash != 0;
+    bootstrap->stage = founds ? BOOTSTRAP_GATHERING : BOOTSTRAP_JOINING;
+    if (!founds)
+        host_log(host, LOG_LEVEL_INFO, "uninitialized: asks to join the cluster");
+    else if (bootstrap->founder_count > 1)
+        host_log(host, LOG_LEVEL_INFO, "uninitialized: waits for the %zu other nodes of --peers",
+                 bootstrap->founder_count - 1);
+    if (founds && bootstrap->count > bootstrap->founder_count)
+        bootstrap->found_us = host_now(host) + timeouts_us(host, FOUND_TIMEOUTS);
     members_update_peers(host);
-    if (!bootstrap->joining) store_when_complete(host);
+    if (founds) store_when_complete(host);
 }
 
 /* Takes the hello of a node that is a member already. */
@@ -487,8 +533,15 @@ static enum error_code count_peer(struct host *host, const struct hello *hello, 
 /* Takes a hello on an uninitialized node, after hello_check. */
 enum error_code bootstrap_hello(struct host *host, const struct hello *hello, struct error *error)
 {
+    struct bootstrap *bootstrap = host->bootstrap;
     if (hello->identity.cluster != 0) return adopt(host, hello, error);
-    if (host->wiped || host->bootstrap->stage != BOOTSTRAP_GATHERING) return ERROR_OK;
+    if (bootstrap->joining && bootstrap->peers_hash != 0 && hello->joining && hello->peers_hash == 0) {
+        /* The sender only joins, so an earlier hello of it no longer counts. It will say hello again. */
+        struct candidate *candidate = find_candidate(bootstrap, hello->address);
+        if (candidate != NULL) candidate->id = raft_id_of("");
+        return error_set(error, ERROR_UNAVAILABLE, "%s is not a member of a cluster yet", host->identity.id);
+    }
+    if (host->wiped || bootstrap->stage != BOOTSTRAP_GATHERING) return ERROR_OK;
     return count_peer(host, hello, error);
 }
 

@@ -228,7 +228,12 @@ void compare_on_note(struct host *host, const struct identity *from, struct slic
 {
     struct member *member = member_find(host, from->id);
     struct slice value;
-    if (!host_runs(host) || is_self(host, from->id) || !member_is_accepted(host, from)) return;
+    if (!host_runs(host) || is_self(host, from->id)) return;
+    if (mp_map_get(note, "tables", &value)) {
+        copies_on_note(host, from, note);
+        return;
+    }
+    if (!member_is_accepted(host, from)) return;
     const struct raft_id id = raft_id_of(from->id);
     if (mp_map_get(note, "meta", &value))
         repair_on_note(host, &id, note);
@@ -236,6 +241,8 @@ void compare_on_note(struct host *host, const struct identity *from, struct slic
         repair_serve(host, &id, note);
     else if (member != NULL && mp_map_get(note, "disk", &value))
         disks_on_note(host, member, note);
+    else if (member != NULL && mp_map_get(note, "leaving", &value))
+        leaving_on_note(host, member, note);
     else if (member != NULL && comparing(host))
         on_question(host, member, note);
 }
@@ -269,7 +276,7 @@ static void on_heartbeat(struct host *host)
         const struct member *member = &host->roster->members[i];
         if (member != self) send_note(host, member);
     }
-    if (state_diverged(host) && host->role == RAFT_LEADER) transfer_leadership(host);
+    if ((state_diverged(host) || host->lacks_rows) && host->role == RAFT_LEADER) transfer_leadership(host);
     divergence->heartbeat_us = retry_at(host);
 }
 

@@ -1,9 +1,9 @@
 /*
  * Carries out the disk plan (core/space.h), and collects what the members say about their disks.
  *
- * After each measurement a member sends the others a note, {disk}, with the space that it has or can get. From these
- * the leader knows the largest snapshot that the voters allow. It marks entries that could make the state larger than
- * that (replica/propose.c), so that all nodes refuse the same commands, whatever their own disks are like.
+ * After each measurement a member sends the others a note, {disk, reserve?}, with the space that it has or can get.
+ * From these the leader knows the largest snapshot that the voters allow. It marks entries that could make the state
+ * larger than that (replica/propose.c), so that all nodes refuse the same commands, whatever their own disks are like.
  *
  * An idle node gives back what it takes beyond three snapshots and history_bytes. A busy node deletes its older
  * snapshot once the log after the newest one is a history of that length.
@@ -16,6 +16,7 @@
 #define EVICT_TIMEOUTS     1    /* election timeouts that backups and followers get after the room is used up */
 #define WAIT_TIMEOUTS      2    /* election timeouts that entries wait for anything but a snapshot */
 #define REST_SNAPSHOTS     3    /* an idle node may take the space of so many snapshots, and history_bytes */
+#define TABLES_OVERHEADS   3    /* so many of the store's overheads stay free for the WAL of the SQL tables */
 #define BATCH_BYTES        4096 /* an entry that is written alone may take this much more than its size */
 
 static uint64_t heartbeats_us(const struct host *host, uint64_t count)
@@ -33,12 +34,23 @@ static uint64_t total_of(const struct host *host, const struct member *member)
     return fresh ? member->disk_bytes : UINT64_MAX;
 }
 
+/* Returns the space that must stay free for the WAL of the SQL tables, so that deletes can be written when new rows are
+ * refused. Their file does not shrink, but new rows take the pages of deleted ones, and need no such margin. */
+static uint64_t tables_reserve(const struct host *host)
+{
+    uint64_t bytes = host->tables->declared ? TABLES_OVERHEADS * host->space.disk.overhead_bytes : 0;
+    return bytes > host->tables->unused_bytes ? bytes - host->tables->unused_bytes : 0;
+}
+
 /* A voter that cannot hold the next snapshot any more is like one that is down: refusing growth would not help it. So
- * a minority of such voters does not limit the others. */
+ * a minority of such voters does not limit the others.
+ *
+ * After an election, a follower may have to store the leader's whole log since its snapshot before it learns that any
+ * of it is committed. So a node with a large disk takes snapshots as early as the smallest disk demands. */
 static void compare_voters(struct host *host)
 {
     struct space *space = &host->space;
-    uint64_t smallest = UINT64_MAX;
+    uint64_t smallest = UINT64_MAX, growing = UINT64_MAX;
     size_t voters = 0, holding = 0, fitting = 0;
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
@@ -48,11 +60,15 @@ static void compare_voters(struct host *host)
         holding++;
         fitting += space_holds_log(space, total, host->snapshots->log_bytes);
         if (total < smallest) smallest = total;
+        uint64_t reserve = is_self(host, member->id.text) ? tables_reserve(host) : member->disk_reserve;
+        uint64_t rest = total > reserve ? total - reserve : 0;
+        if (rest < growing) growing = rest;
     }
     bool majority = holding > voters / 2;
-    space->size_max = majority ? space_size_max(space, smallest) : 0;
+    space->size_max = majority ? space_size_max(space, growing) : 0;
     uint64_t own = space_total(space); /* A leader that is being removed is not among the voters. */
     space->pending_max = space_pending_max(space, majority && smallest < own ? smallest : own);
+    space->log_max = majority ? space_log_max(space, smallest) : UINT64_MAX;
     space->log_fits = fitting > voters / 2;
     space->stuck = !majority && !space_fits(space, space->low, space_older(space));
 }
@@ -60,22 +76,40 @@ static void compare_voters(struct host *host)
 void disks_on_note(struct host *host, struct member *member, struct slice note)
 {
     member->disk_bytes = note_number(note, "disk");
+    member->disk_reserve = note_number(note, "reserve");
     member->disk_us = host->now_us;
+}
+
+/* Adds entries that were stored, and forgets those that are applied by now. */
+static void count_unapplied(struct host *host, uint64_t stored_bytes)
+{
+    struct space_unapplied *unapplied = &host->space.unapplied;
+    unapplied->newer += stored_bytes;
+    if (!host_runs(host)) return;
+    raft_status(host->raft, &host->status);
+    if (host->apply->applied >= host->status.last_index)
+        *unapplied = (struct space_unapplied){0};
+    else if (host->apply->applied >= unapplied->index)
+        *unapplied = (struct space_unapplied){.older = unapplied->newer, .index = host->status.last_index};
 }
 
 void disks_measured(struct host *host, const struct host_disk *disk)
 {
     struct space *space = &host->space;
+    /* At the first measurement, the node has yet to apply the log that it started with. */
+    count_unapplied(host, disk != NULL && !space->measured ? disk->log_bytes : space->asked.log);
     space->measuring = false;
     space->unmeasured.log -= space->asked.log;
     space->unmeasured.snapshots -= space->asked.snapshots;
     space->measured = true;
+    space->measured_us = space->asked_us;
     space->known = disk != NULL;
     if (disk == NULL) return;
     space->disk = *disk;
     if (!host_runs(host) || !host->roster->is_member) return;
     struct mp_map note = scratch_map(host);
     mp_put_u64(&note, "disk", space_total(space));
+    if (host->tables->declared) mp_put_u64(&note, "reserve", tables_reserve(host));
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
         if (!is_self(host, member->id.text)) note_send(host, &member->id);
@@ -171,7 +205,11 @@ static void plan(struct host *host)
     if (space->offered == 0) space->receiving = false;
     space->taking = host->snapshots->stage != SNAPSHOT_NONE;
     space->newest = host->snapshots->size;
-    if (!restoring(host) && !half_applied(host) && !machine_busy(host)) space_estimate(space, snapshot_weight(host));
+    if (restoring(host))
+        space->low = space->high = space->newest;
+    else if (!half_applied(host) && !machine_busy(host))
+        space_estimate(space, snapshot_weight(host));
+    space->tables_reserve = tables_reserve(host);
     compare_voters(host);
 
     uint64_t room = space_room(space), log_min = space_log_min(space), log_bytes = host->snapshots->log_bytes;
@@ -180,8 +218,8 @@ static void plan(struct host *host)
     bool pressed = exhausted || room + space->disk.overhead_bytes < space->disk.log_bytes + space_older(space);
     bool resting = exceeds_rest(host);
     plan_waiting(host, exhausted);
-    space->wants_snapshot = (log_bytes >= log_min && (exhausted || log_bytes >= room)) || estimate_is_vague(space) ||
-                            (resting && snapshot_frees(host));
+    bool long_log = log_bytes >= log_min && (exhausted || log_bytes >= room || log_bytes >= space->log_max);
+    space->wants_snapshot = long_log || estimate_is_vague(space) || (resting && snapshot_frees(host));
     space->may_snapshot = space_fits(space, space->low + (space->receiving ? space->offered : 0), 0);
 
     enum raft_keep keep = pressed || resting || log_bytes >= room ? RAFT_KEEP_NEEDED : RAFT_KEEP_TRAILING;

@@ -12,8 +12,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define SILENT_TIMEOUTS      2 /* election timeouts until a silent member counts as lost */
-#define HELLO_AGAIN_TIMEOUTS 8 /* election timeouts without a leader until a new hello */
+#define SILENT_TIMEOUTS      2        /* election timeouts until a silent member counts as lost */
+#define HELLO_AGAIN_TIMEOUTS 8        /* election timeouts without a leader until a new hello */
+#define FOREIGN_US           60000000 /* how long `health` reports a refused node of another cluster */
 
 struct member *member_find(const struct host *host, const char *id)
 {
@@ -176,6 +177,17 @@ void host_removed(struct host *host, const char *by)
              host->identity.id, by);
     stop_begin(host);
     host->stop.save_until_us = 0; /* the node will not start from this folder again */
+    host->roster->removed = true;
+}
+
+bool host_was_removed(const struct host *host)
+{
+    return host->roster->removed;
+}
+
+bool host_votes(const struct host *host)
+{
+    return host->roster->is_member && member_find(host, host->identity.id)->votes;
 }
 
 /*
@@ -253,9 +265,11 @@ static uint64_t recovered_from(struct slice first_configuration)
 
 /* After `repair recover` there are two clusters: nodes of the abandoned one must not talk to the recovered one, and
  * both sides must know why. Neither stops by itself, because only an operator knows which one is right. */
-static enum error_code refuse_cluster(const struct host *host, const struct hello *hello, struct error *error)
+static enum error_code refuse_cluster(struct host *host, const struct hello *hello, struct error *error)
 {
     const struct identity *it = &hello->identity;
+    memcpy(host->roster->foreign_address, hello->address, sizeof host->roster->foreign_address);
+    host->roster->foreign_us = host_now(host);
     bool its_end = recovered_from(buffer_slice(&host->first_configuration)) == it->cluster;
     bool our_end = recovered_from(hello->configuration) == host->identity.cluster &&
                    host_cluster_of(hello->configuration) == it->cluster;
@@ -269,6 +283,13 @@ static enum error_code refuse_cluster(const struct host *host, const struct hell
                      "let it join again",
                      old, its_end ? it->cluster : host->identity.cluster, new,
                      its_end ? host->identity.cluster : it->cluster);
+}
+
+const char *host_foreign_address(const struct host *host)
+{
+    const struct roster *roster = host->roster;
+    bool lately = roster->foreign_us != 0 && host->ports.now_us(host->ports.context) < roster->foreign_us + FOREIGN_US;
+    return lately ? roster->foreign_address : NULL;
 }
 
 /* Returns whether the node was added again under the id of a removed server. Then it finds itself in a configuration
@@ -299,12 +320,24 @@ static enum error_code check_removed(struct host *host, const struct hello *hell
                      hello->identity.id);
 }
 
+/* Notes for the policy whether the hello comes from a node that has lost the member's data and asks to join again. */
+static void note_wiped(struct member *member, const struct hello *hello)
+{
+    char stated[ADDRESS_MAX + 1];
+    address_normalize(hello->address, stated);
+    if (hello->identity.incarnation == member->incarnation)
+        member->wiped = false;
+    else if (hello->joining && strcmp(stated, member_address(member)) == 0)
+        member->wiped = true;
+}
+
 /* On a member, checks that the other node is a member or may become one. */
 static enum error_code check_member(struct host *host, const struct hello *hello, struct error *error)
 {
     const struct identity *it = &hello->identity;
     struct member *member = member_find(host, it->id);
     if (it->cluster != 0 && it->cluster != host->identity.cluster) return refuse_cluster(host, hello, error);
+    if (member != NULL) note_wiped(member, hello);
     bool same = member == NULL || member->incarnation == it->incarnation;
     if (!same && !succeeds(host, hello))
         return error_set(error, ERROR_WIPED,
@@ -414,7 +447,7 @@ void members_begin_leading(struct host *host)
         struct member *member = &roster->members[i];
         member->clock = (struct clock_reading){0};
         member->contact_us = 0;
-        member->silent = false;
+        member->silent = member->wiped = false;
         loss_check(host, member);
     }
 }
@@ -425,4 +458,5 @@ void members_turn(struct host *host)
     repeat_hello(host);
     addresses_turn(host);
     check_silence(host);
+    leaving_turn(host);
 }

@@ -45,14 +45,18 @@ struct member {
     uint64_t lost_until_us;        /* its connection broke: nothing is forwarded until then or its next hello */
     uint64_t slow_until_us;        /* until then, requests and replies may still be on a slow link to or from it */
     bool joining;                  /* its last hello asked to join, because it has not heard yet that it is a member */
+    uint64_t leaving_until_us;     /* it has announced a stop, and the announcement counts until then */
+    bool spared;                   /* it has been allowed to stop, so the majority cannot count on it */
     struct peer_info info;
     bool release_warned, clock_off; /* a warning about its Lua release or its clock was logged */
     struct comparison comparison;
     uint64_t disk_bytes, disk_us; /* the space that it has or can get, and when it said so (disks.c); 0: never */
+    uint64_t disk_reserve;        /* the part of that space which its SQL tables need */
 
     /* Only a leader uses these. */
     uint64_t contact_us; /* its last answer, or else when the leader began to wait for one */
     bool silent;         /* its silence was reported */
+    bool wiped;          /* a node without data, at its address, asks to join under its id */
     uint64_t healthy_us; /* since when it is healthy, for the policy; 0: it is not */
     struct clock_reading clock;
 
@@ -75,6 +79,14 @@ struct member {
     uint64_t duplicate_us;                   /* when that process was last refused */
 };
 
+/* The stop that this node has announced (leaving.c). */
+struct leaving {
+    uint64_t next_us; /* when to send the next notes; 0: no stop was announced */
+    uint64_t ask_us;  /* the end of stop_delay_ms */
+    uint64_t warn_us; /* when to log that the node still waits; 0: that was logged */
+    bool may_stop;
+};
+
 /* The members, and the other nodes that this one communicates with. */
 struct roster {
     struct member *members;
@@ -91,6 +103,10 @@ struct roster {
     bool asked_if_member;
     uint64_t hello_again_us; /* when to repeat the hellos if no leader is heard */
     uint64_t silence_check_us;
+    char foreign_address[ADDRESS_MAX + 1]; /* of the last node that was refused because it is of another cluster */
+    uint64_t foreign_us;                   /* when that was */
+    bool removed;                          /* this node stops because it was removed */
+    struct leaving leaving;
 };
 
 struct member *member_find(const struct host *host, const char *id); /* Returns null if there is no such member. */
@@ -153,6 +169,12 @@ void address_on_conflict(struct host *host, const char *text); /* A peer knows a
 size_t addresses_add_hints(struct host *host, struct host_peer *peers, size_t count);
 void addresses_turn(struct host *host);
 
+/* ---- leaving.c ---- */
+void leaving_begin(struct host *host);
+void leaving_turn(struct host *host);
+void leaving_on_note(struct host *host, struct member *member, struct slice note);
+bool member_is_leaving(const struct host *host, const struct member *member);
+
 /* ---- loss.c ---- */
 void loss_warn_dropped(struct host *host, const struct raft_durable *durable);
 void loss_fill_hello(struct host *host, struct hello *hello); /* Adds what this node knows of its log. */
@@ -163,6 +185,15 @@ void loss_check(struct host *host, struct member *member); /* A leader compares 
 void clocks_turn(struct host *host);
 void clocks_on_append(struct host *host, const struct raft_message *message);
 void clocks_on_result(struct host *host, const struct raft_message *message); /* Takes an APPEND_RESULT. */
+
+/* ---- copies.c ---- */
+bool copies_admit(struct host *host,
+                  const struct raft_message *message); /* Returns false if the rows must come first. */
+void copies_on_note(struct host *host, const struct identity *from, struct slice note);
+void copies_arriving(struct host *host, const char *from); /* A slow link is delivering data from that node. */
+void copies_reported(struct host *host, const struct tables_job *job, const struct tables_report *report);
+void copies_turn(struct host *host);
+uint64_t copies_wakes_us(const struct host *host);
 
 /* ---- disks.c ---- */
 void disks_turn(struct host *host);
@@ -202,12 +233,14 @@ struct bootstrap {
     enum bootstrap_stage stage;
     struct candidate *candidates; /* sorted by address at the start */
     size_t count;
-    uint64_t peers_hash;
+    size_t founder_count; /* the first candidates are those of --peers */
+    uint64_t found_us;    /* no cluster is founded before then, so that the nodes of --join can answer; 0: no wait */
+    uint64_t peers_hash;  /* 0: this node does not found a cluster, or no longer */
     uint64_t retry_us;
     uint64_t cluster;            /* id of the cluster of host->first_configuration, until it is stored */
     uint64_t warned;             /* hash of the last warning about a node that is not a candidate */
     struct error error;          /* what is wrong with the list; code OK: nothing */
-    bool joining;                /* started with --join: the candidates are members of the cluster */
+    bool joining;                /* --join or --auto-join: the node may ask a cluster to add it */
     struct raft_id target;       /* JOINING: the member to ask; "": none has answered yet */
     uint64_t ask_us;             /* when to ask next */
     bool ask_again, asked_again; /* ask the same member again, once, because its answer may have been lost */
@@ -221,6 +254,7 @@ void bootstrap_init(struct host *host, const struct host_options *options);
 void bootstrap_deinit(struct host *host);
 void bootstrap_begin(struct host *host);
 enum error_code bootstrap_hello(struct host *host, const struct hello *hello, struct error *error);
+void bootstrap_on_wiped(struct host *host, const char *by); /* A member knows another server under this node's id. */
 void bootstrap_stored(struct host *host);
 void core_start(struct host *host, const struct raft_durable *durable);
 void bootstrap_app(struct host *host); /* The leader of a new cluster proposes INIT. */
@@ -299,6 +333,7 @@ void policy_write_labels(const struct raft_server *server, struct buffer *out); 
 void policy_write_status(const struct host *host, struct buffer *out);
 bool label_is_own(const struct raft_label *label);          /* The label is reserved for the program. */
 bool policy_heard(const struct host *host, const char *id); /* The server is this leader, or has answered it lately. */
+bool policy_wiped(const struct host *host, const char *id); /* A node without data has taken the server's place. */
 bool policy_answers(const struct host *host, const struct raft_peer_status *peer); /* is heard and connected */
 /* Returns the number of voters other than `without`, and in *heard how many of them are heard. */
 size_t policy_voters(const struct host *host, const struct raft_server *without, size_t *heard);

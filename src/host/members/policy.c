@@ -10,7 +10,8 @@
  * An action that takes a vote away is safe if policy_voters_min voters remain, a majority of them has answered within
  * an election timeout, and the server does not lead. If an answer would take votes from more than a minority, none of
  * these actions is done. A new voter must have joined by the policy and have caught up, and with it a majority must
- * answer.
+ * answer. A server that has lost its data has lost its vote too, so policy_voters_min does not keep it from being
+ * replaced.
  */
 #include "host/members/members.h"
 
@@ -180,12 +181,11 @@ struct action {
 
 #define UNSAFE(action, ...) snprintf((action)->why, sizeof(action)->why, __VA_ARGS__)
 
-/* Checks that the cluster can do without this voter. */
-static void check_vote_loss(struct action *action)
+/* Checks that the cluster can do without this voter, and that `min` voters remain. */
+static void check_vote_loss(struct action *action, uint64_t min)
 {
     const struct host *host = action->host;
     size_t heard, left = policy_voters(host, action->server, &heard);
-    uint64_t min = host->settings.policy_voters_min;
     if (is_self(host, action->id.text)) {
         UNSAFE(action, "it leads: transfer leadership first");
     } else if (left < min) {
@@ -197,13 +197,21 @@ static void check_vote_loss(struct action *action)
 
 static void check_evict(struct action *action)
 {
-    if (action->server->role == RAFT_VOTER) check_vote_loss(action);
+    if (action->server->role == RAFT_VOTER) check_vote_loss(action, action->host->settings.policy_voters_min);
+}
+
+static void check_replace(struct action *action)
+{
+    if (!policy_wiped(action->host, action->id.text))
+        UNSAFE(action, "no node without data has taken its place");
+    else if (action->server->role == RAFT_VOTER)
+        check_vote_loss(action, 1);
 }
 
 static void check_demote(struct action *action)
 {
     if (action->server->role == RAFT_VOTER)
-        check_vote_loss(action);
+        check_vote_loss(action, action->host->settings.policy_voters_min);
     else
         UNSAFE(action, "it is not a voter");
 }
@@ -281,12 +289,13 @@ static bool takes_vote(struct slice actions, const char *id)
 static const struct {
     const char *verb;
     const char *does, *more; /* log text before and after the id */
-    bool takes_vote;         /* if the server is a voter */
+    bool takes_vote;         /* a usable one, if the server is a voter */
     void (*check)(struct action *action);
     configuration_edit *edit; /* null: a transfer of leadership */
 } verbs[] = {
     {"promote", "makes", " a voter", false, check_promote, edit_to_voter},
     {"evict", "removes", "", true, check_evict, edit_evict},
+    {"replace", "removes", ", which has lost its data and joins again", false, check_replace, edit_evict},
     {"demote", "makes", " a learner", true, check_demote, edit_demote},
     {"leader", "transfers leadership to", "", false, check_leader, NULL},
 };

@@ -35,11 +35,13 @@ static void write_server(const struct host *host, const struct raft_server *serv
     policy_write_labels(server, mp_put(&map, "labels"));
     mp_put_u64(&map, "lag", last > match ? last - match : 0);
     mp_put_boolean(&map, "leader", own);
+    if (!candidate && member_is_leaving(host, member)) mp_put_boolean(&map, "leaving", true);
     mp_put_u64(&map, "priority", server->priority);
     mp_put_boolean(&map, "promotable", strcmp(server_wants(server), WANTS_POLICY) == 0);
     mp_put_text(&map, "role", server->role == RAFT_VOTER ? "voter" : "learner");
     put_seconds(&map, "silent_for", own || candidate ? 0 : silent_us(host, member, peer));
     put_seconds(&map, "stable_for", healthy_us != 0 ? host->now_us - healthy_us : 0);
+    if (!candidate && policy_wiped(host, server->id.text)) mp_put_boolean(&map, "wiped", true);
 }
 
 static void write_settings(const struct settings *settings, struct buffer *out)
@@ -88,6 +90,13 @@ bool policy_heard(const struct host *host, const char *id)
     const struct raft_peer_status *peer = peer_status(&host->status, id);
     uint64_t limit_us = timeouts_us(host, 1);
     return !peer->forgot && peer->contact_us != 0 && host->now_us < peer->contact_us + limit_us;
+}
+
+/* A new leader may not have heard the server yet, although it lives. */
+bool policy_wiped(const struct host *host, const char *id)
+{
+    const struct member *member = member_find(host, id);
+    return member->wiped && silent_us(host, member, peer_status(&host->status, id)) >= timeouts_us(host, 1);
 }
 
 /* After a broken connection the core stays in `probe` until an append arrives again. */

@@ -206,6 +206,7 @@ static void call_ended(struct host *host, enum error_code code)
     struct apply *apply = host->apply;
     struct raft_entry entry = apply->entry;
     apply->long_us = host->now_us - host->background.began_us;
+    host->snapshots->apply_us += apply->long_us;
     apply->rest_until_us = host->now_us + apply->long_us / REST_DIVISOR + 1;
     if (code == ERROR_TIMEOUT) {
         if (!host->dead) report_applying(host, 0); /* not a crash */
@@ -415,6 +416,7 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     apply->term = entry->term;
     apply->applied = entry->index;
     if (apply->timers.firing) timers_end(host);
+    tables_applied(host, entry->index);
     timers_update(host);
     skip_passed(host, entry->index);
     apply->log_chain = entry->chain;
@@ -424,9 +426,18 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     apply_release(apply, apply->applied);
 }
 
+/* Marks the point in the node's output after which the lines of the state machine are not repetitions. */
+static void report_replayed(struct host *host, raft_index index)
+{
+    host->apply->replayed = true;
+    if (host->apply->found == 0) return;
+    host_log(host, LOG_LEVEL_INFO, "has replayed its log: the entries from index %" PRIu64 " on are new", index);
+}
+
 /* Starts an entry, or continues one that takes many turns. Returns the code of its reply once it is complete. */
 static enum error_code apply_entry(struct host *host, const struct raft_entry *entry)
 {
+    if (!host->apply->replayed && entry->index > host->apply->found) report_replayed(host, entry->index);
     enum error_code code = apply_new(host, entry);
     if (!host->dead && !unfinished(host)) applied(host, entry, code);
     return code;
@@ -457,7 +468,8 @@ bool apply_run(struct host *host, uint64_t until_us)
     if (!keys_indexed(&host->system->sessions.keys)) return false; /* apply_tend goes on with the index */
     if (timed && apply->applied < apply->committed) host_now(host);
     while (apply->applied < apply->committed && !over && !host->dead && !restoring(host) && !machine_busy(host) &&
-           host->stop.stage < STOP_DRAINING && apply->applied < host->divergence->apply_limit) {
+           host->stop.stage < STOP_DRAINING && apply->applied < host->divergence->apply_limit &&
+           tables_let_apply(host)) {
         const struct raft_entry *entry = next_entry(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
         uint64_t began_us = host->now_us;
@@ -466,6 +478,7 @@ bool apply_run(struct host *host, uint64_t until_us)
         over = timed ? host_now(host) >= until_us : half_applied(host); /* at least one slice per turn */
         if (resumed && !half_applied(host)) over = true; /* queries and snapshots have waited for this entry */
         if (!keys_indexed(&host->system->sessions.keys)) over = true; /* the entry has restored a backup */
+        if (timed) host->snapshots->apply_us += host->now_us - began_us;
         if (timed && !machine_busy(host)) monitor_applied(host, index, host->now_us - began_us);
     }
     report_applied(host);

@@ -9,7 +9,8 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define LEADER_TIMEOUTS 3 /* election timeouts that a stale backup waits for a leader, if it needs one */
+#define FREEZE_US       4000000 /* another attempt to freeze the SQL tables may take so long */
+#define LEADER_TIMEOUTS 3       /* election timeouts that a stale backup waits for a leader, if it needs one */
 
 bool snapshot_is_asked(const struct waiter *waiter)
 {
@@ -62,11 +63,32 @@ void snapshot_route(struct host *host, struct waiter *waiter)
     }
 }
 
+/* The argument `tables = false` asks for the state alone. */
+bool backup_needs_rows(const struct host *host, const struct waiter *waiter)
+{
+    struct slice arguments, value;
+    if (!host->tables->declared || !host->tables->active || !is_admin_action(waiter, "backup", &arguments))
+        return false;
+    return !mp_map_get(arguments, "tables", &value) || mp_is_true(arguments, "tables");
+}
+
 void backup_answer(struct host *host, struct waiter *waiter)
 {
     const struct snapshots *snapshots = host->snapshots;
     if (snapshots->index < waiter->min_index) { /* a repair has taken the state back */
         arrive_again(host, waiter);
+        return;
+    }
+    const struct frozen *frozen = &host->tables->frozen;
+    bool has_rows = backup_needs_rows(host, waiter);
+    if (has_rows && (frozen->size == 0 || frozen->index != snapshots->index || host->tables->discards)) {
+        if (host->apply->applied == snapshots->index) tables_freeze(host);
+        if (waiter->deadline_us > host->now_us + FREEZE_US || host->now_us < waiter->arrived_us + FREEZE_US / 8)
+            park(host, waiter, retry_at(host));
+        else
+            answer_error(host, waiter, ERROR_UNAVAILABLE,
+                         "the SQL tables are in use by a long read, a backup or another node: try again, or back up "
+                         "another node");
         return;
     }
     struct mp_map map = scratch_map(host);
@@ -76,6 +98,8 @@ void backup_answer(struct host *host, struct waiter *waiter)
     mp_put_u64(&map, "index", snapshots->index);
     mp_write_string(mp_put(&map, "meta"), buffer_slice(&snapshots->newest));
     mp_put_u64(&map, "size", snapshots->size);
+    if (has_rows) mp_put_u64(&map, "tables_copy", frozen->copy);
+    if (has_rows) mp_put_u64(&map, "tables_size", frozen->size);
     mp_put_u64(&map, "time_ms", snapshots->newest_ms);
     answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }

@@ -2,11 +2,15 @@
  * A DEPLOY entry replaces the app with another version, at the same index on all nodes. Its payload is a canonical
  * msgpack map:
  *
- *   {"bundle": bytes, "replaces": hash}   hash: of the bundle that this one follows, as a signed 64-bit integer;
- *                                         null: any
+ *   {"bundle": bytes, "drop_data"?: true, "replaces": hash}
+ *
+ * `replaces` is the hash of the bundle that this one follows, as a signed 64-bit integer; null: any. `drop_data` allows
+ * a schema that loses rows or columns of SQL tables.
  *
  * Whether it is valid depends only on what has been applied, so all nodes accept it or all refuse it. The bundle that
  * runs already changes nothing and gets the reply of its first DEPLOY, so a request may be repeated.
+ *
+ * Releases of SQLite could disagree about the app's SELECTs. So only the leader checks those, before it proposes.
  *
  * The new code takes over the state of the app, and may migrate it (machine.upgrade), in the background. If the app of
  * INIT did not load, the new one starts as INIT's would have.
@@ -34,7 +38,7 @@ struct payload {
 
 static bool read_payload(struct slice payload, struct payload *deploy)
 {
-    static const struct mp_limits limits = {.depth = 1, .elements = 5, .bytes = SIZE_MAX};
+    static const struct mp_limits limits = {.depth = 1, .elements = 7, .bytes = SIZE_MAX};
     struct slice replaces;
     struct mp_item item;
     if (mp_check(payload, &limits, NULL) != ERROR_OK || !mp_get_string(payload, "bundle", &deploy->bundle) ||
@@ -87,8 +91,14 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
                      "hash of the one it follows, 16 hexadecimal digits as in the status");
         return;
     }
+    if (host->ports.check_selects != NULL && !waiter->checked) {
+        waiter_move(&host->waiters, waiter, WAITER_LONG); /* requests/long.c routes it again */
+        waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
+        return;
+    }
     struct mp_map map = scratch_map(host);
     mp_write_string(mp_put(&map, "bundle"), deploy.bundle);
+    if (mp_is_true(arguments, "drop_data")) mp_put_boolean(&map, "drop_data", true);
     if (deploy.any)
         mp_write_nil(mp_put(&map, "replaces"));
     else
@@ -160,6 +170,7 @@ static enum error_code end(struct host *host, const struct raft_entry *entry, en
 static enum error_code run_upgrade(struct host *host)
 {
     struct apply *apply = host->apply;
+    apply->stamps.may_drop = mp_is_true(apply->entry.payload.bytes, "drop_data");
     return host->machine.upgrade(host->machine.context, &apply->stamps, apply->bundle, &apply->versions, &apply->error);
 }
 

@@ -117,6 +117,8 @@ bool difference_find(struct slice ours, struct slice theirs, struct host_differe
         bool a_is_table = open_side(&a, a.value), b_is_table = open_side(&b, b.value);
         if (!a_is_table || !b_is_table || !descend(&a, &b, difference->key)) break;
     }
+    if (strcmp(difference->key, "(timers).6") == 0) /* script/fsm/timers.c lists the parts of the system root */
+        strcpy(difference->key, "(the hash of the SQL rows)");
     describe(difference->ours, &a.head, &b.head);
     describe(difference->theirs, &b.head, &a.head);
     return difference->key[0] != 0;

@@ -74,6 +74,7 @@ static size_t fit_disk(struct host *host, const struct raft_entry *entries, size
 static bool must_wait(struct host *host)
 {
     struct raft_entry first = {0};
+    if (host->role == RAFT_LEADER && !tables_let_propose(host)) return true;
     describe(&first, host->waiters.lists[WAITER_COMMAND].first);
     return fit_disk(host, &first, 1) == 0;
 }
@@ -109,6 +110,8 @@ static void refuse_from(struct host *host, size_t bytes_min, const char *text)
 static void refuse_for_space(struct host *host)
 {
     const struct space *space = &host->space;
+    if (host->tables->full && host->role == RAFT_LEADER)
+        refuse_from(host, 0, "the leader's disk has no space for the rows of the SQL tables: free some space");
     if (!space->known || host->role != RAFT_LEADER) return;
     if (restore_is_staged(host) && (!space->log_fits || space_room(space) < space_log_min(space)))
         refuse_from(host, 0,

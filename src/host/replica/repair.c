@@ -189,6 +189,7 @@ void repair_stored(struct host *host)
     struct divergence *divergence = host->divergence;
     divergence->repaired_index = divergence->apply_limit;
     repair_end(host);
+    tables_discard(host, "its rows come from a wrong state");
     restore_begin(host, &host->snapshots->meta);
     divergence->report.repairs++;
     divergence_set_consistency(host, HOST_REPAIRED);

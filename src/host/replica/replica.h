@@ -11,6 +11,7 @@
 #include "host/core/core.h"
 #include "host/replica/divergence.h"
 #include "host/replica/system.h"
+#include "host/replica/tables.h"
 #include "raft/snapshot_meta.h"
 
 /* ---- timers.c ---- */
@@ -38,6 +39,7 @@ struct apply {
     raft_index reported;     /* the last applied index that the core knows of */
     raft_index committed;    /* the last index that the core gave out to apply */
     raft_index found;        /* the last index of the log when this process started */
+    bool replayed;           /* an entry after `found` has begun to be applied */
     raft_term term;          /* of the last applied entry */
     uint64_t log_chain;      /* the log's chain at that entry */
     struct raft_entry *held; /* entries read ahead from the disk, from held_at on */
@@ -215,13 +217,14 @@ struct snapshots {
     struct buffer newest;           /* its encoded meta */
     uint64_t newest_app, newest_ms; /* the hash of its app, and its replicated time */
     uint64_t log_bytes;             /* the entries applied since */
+    uint64_t apply_us;              /* how long the entries since the beginning of the last snapshot took to apply */
 
     raft_index long_deploy;                 /* the last DEPLOY that took long; 0: none */
     uint64_t bytes, taken;                  /* bytes applied and snapshots taken since the start */
     struct log_sample samples[LOG_SAMPLES]; /* a ring whose oldest sample is at sample_at; index 0: unused */
     size_t sample_at;
     uint64_t again_us;        /* when to try again after a refusal */
-    uint64_t asked_us;        /* since when requests for a snapshot are waiting */
+    uint64_t asked_us;        /* since when requests are waiting for the next snapshot to begin */
     uint64_t check_us;        /* when to check whether the node has been idle */
     raft_index checked_index; /* the applied index at the last such check */
     uint64_t checked_bytes;   /* `bytes` at that check */
@@ -232,6 +235,7 @@ struct snapshots {
     struct buffer configuration;
     struct state_snapshot *sessions; /* null once the sessions are written */
     bool machine_open;               /* machine.snapshot_begin was called */
+    bool encoded;                    /* all bytes are given to the disk */
     struct buffer piece;             /* the bytes of the next write */
     uint64_t token;
     size_t given;                              /* pending writes */
@@ -254,6 +258,8 @@ void snapshot_deinit(struct host *host);
  * of its bytes to `out` instead of the file, and returns false at the end. snapshot_store writes another node's bytes
  * to the file, and takes their meta with the last ones. */
 void snapshot_open(struct host *host);
+/* This is like snapshot_open, without a core or a file. It sets the hashes of the meta. */
+void snapshot_begin_parts(struct host *host);
 bool snapshot_encode(struct host *host, struct buffer *out);
 bool snapshot_may_write(const struct host *host); /* The disk can take another write. */
 void snapshot_store(struct host *host, struct slice bytes, const struct raft_snapshot_meta *last);
@@ -265,6 +271,7 @@ void snapshot_compact(struct host *host, const struct raft_effect *effect);
 /* ---- backup.c: the actions `snapshot` and `backup`, which the node that is asked does itself ---- */
 bool snapshot_is_asked(const struct waiter *waiter); /* Matches both actions. */
 void snapshot_route(struct host *host, struct waiter *waiter);
+bool backup_needs_rows(const struct host *host, const struct waiter *waiter);
 void backup_answer(struct host *host, struct waiter *waiter);
 
 /* ---- restore.c ---- */

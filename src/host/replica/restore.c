@@ -49,9 +49,11 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     host->snapshots->index = meta->index;
     host->snapshots->size = meta->size;
     host->snapshots->log_bytes = 0;
+    host->snapshots->apply_us = 0;
     buffer_clear(&host->snapshots->newest);
     raft_snapshot_meta_encode(meta, &host->snapshots->newest);
     host->divergence->round = 0; /* the open comparison is about the previous state */
+    tables_start_from(host, meta);
     apply->app_loaded = false;
     host->app_error.code = ERROR_OK;
     apply->term = 0;

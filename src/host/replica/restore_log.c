@@ -119,6 +119,7 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
         code = raft_snapshot_meta_decode(payload.bytes, &meta, &error);
         if (code == ERROR_CORRUPT) error.code = code = ERROR_BAD_REQUEST;
         if (code == ERROR_OK) code = check_space(host, meta.size, &error);
+        if (code == ERROR_OK && host->staged->nonce != payload.id) code = upload_check(host, &meta, &error);
     }
     if (code == ERROR_OK) {
         write_payload(&payload, scratch_clear(host));
@@ -241,6 +242,7 @@ static void take_over(struct host *host, const struct raft_entry *entry, const s
     host_log(host, LOG_LEVEL_WARN,
              "the state of index %" PRIu64 " of cluster %016" PRIx64 " is restored at index %" PRIu64,
              staged->meta.index, staged->cluster, entry->index);
+    tables_take_backup(host, &staged->meta);
     restore_drop(host);
     host->apply->sweeps = host->machine.stage_sweep != NULL;
     app_runs(host);

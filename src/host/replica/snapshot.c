@@ -25,6 +25,10 @@
 #define IDLE_ENTRIES     100        /* the most entries that an idle node applies in that time */
 #define IDLE_BYTES       (1u << 20) /* the most bytes of those entries */
 
+/* Small entries may take long to apply, and a start would repeat that work. So their time counts like bytes of log. */
+#define APPLY_BYTES_PER_US 16
+#define APPLY_US_MIN       4000000
+
 /* ---- requests of operators ---- */
 
 /* Any node can take a snapshot, whatever its role. */
@@ -38,6 +42,9 @@ void snapshot_ask(struct host *host, struct waiter *waiter)
         answer_error(host, waiter, ERROR_UNAVAILABLE,
                      "a backup is being restored: no snapshots and no backups until that is done, or given up with "
                      "`moonclave restore --abort`");
+    } else if (host->lacks_rows) {
+        answer_error(host, waiter, ERROR_UNAVAILABLE,
+                     "this node is waiting for a copy of the SQL tables: use another node");
     } else {
         if (host->waiters.lists[WAITER_SNAPSHOT].count == 0) host->snapshots->asked_us = host->now_us;
         waiter->number = 0;
@@ -68,7 +75,7 @@ static void job(struct host *host, struct host_snapshot_job *job)
 static bool may_take(const struct host *host)
 {
     return host->snapshots->installing == 0 && !restoring(host) && host->system->initialised &&
-           !restore_is_staged(host);
+           !restore_is_staged(host) && !host->lacks_rows;
 }
 
 /* Answers all requests, because the newest snapshot has the present state. */
@@ -113,25 +120,37 @@ static bool may_write(const struct host *host)
     return !host->dead && host->now_us < host->stop.save_until_us && shortens_start(host) && !half_applied(host);
 }
 
-/* Another node is fetching the newest snapshot, and would have to begin again. Like backups and followers, it gives way
- * when the log has used up its room. */
+/* Another node is fetching the newest snapshot, and would have to begin again. Like backups and followers,
+ * it gives way when the log has used up its room. */
 static bool serves_repair(const struct host *host)
 {
     return host->now_us < host->divergence->serving.until_us && host->space.keep != RAFT_KEEP_NOTHING;
 }
 
 /* The disk may look full only because the last snapshot's predecessor and log are still being deleted, or because it
- * was not measured since. So a requested snapshot that may not fit waits a little before it is tried. */
+ * was not measured since. So a requested snapshot that may not fit waits a little, and for a new measurement. */
 static bool request_is_due(const struct host *host)
 {
     return space_fits(&host->space, host->space.high, 0) ||
-           host->now_us >= host->snapshots->asked_us + timeouts_us(host, SPACE_TIMEOUTS);
+           host->space.measured_us >= host->snapshots->asked_us + timeouts_us(host, SPACE_TIMEOUTS);
 }
 
+static bool rows_are_asked(const struct host *host)
+{
+    for (const struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL;
+         waiter = waiter->next) {
+        if (backup_needs_rows(host, waiter)) return true;
+    }
+    return false;
+}
+
+/* A backup needs the rows of the very index of its snapshot, so both begin at once. */
 static bool is_due(const struct host *host, bool idle)
 {
     const struct snapshots *snapshots = host->snapshots;
-    if (host->waiters.lists[WAITER_SNAPSHOT].count > 0 && request_is_due(host)) return true;
+    bool asked = host->waiters.lists[WAITER_SNAPSHOT].count > 0 &&
+                 (!rows_are_asked(host) || (tables_may_freeze(host) && host->tables->verified));
+    if (asked && request_is_due(host)) return true;
     if (host->now_us < snapshots->again_us) return false;
     if (serves_repair(host)) return false;
     if (host->space.known && !host->space.may_snapshot) return false;
@@ -140,19 +159,24 @@ static bool is_due(const struct host *host, bool idle)
         host->apply->applied >= host->divergence->serving.min_index)
         return true;
     if (snapshots->long_deploy > snapshots->index) return true;
+    if (host->tables->restored.index > snapshots->index) return true; /* the log does not have a backup's rows */
     if (idle || host->stop.stage != STOP_NONE) return true;
     uint64_t min = host->settings.snapshot_log_bytes;
     if (min < snapshots->size) min = snapshots->size;
+    if (snapshots->apply_us >= APPLY_US_MIN && snapshots->apply_us >= min / APPLY_BYTES_PER_US) return true;
     return snapshots->log_bytes >= min;
 }
 
 /* The system tree is small and written at once. It has the hash of the sessions. */
-static void write_system(struct host *host)
+void snapshot_begin_parts(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
+    buffer_clear(&snapshots->piece);
     snapshots->sessions = sessions_snapshot(&host->system->sessions);
     snapshots->meta.system_hash = system_seal(host->system, state_snapshot_hash(snapshots->sessions));
     state_encode(state_root(host->system->tree), &snapshots->piece);
+    snapshots->meta.state_hash = host->apply->app_loaded ? host->machine.snapshot_begin(host->machine.context) : 0;
+    snapshots->machine_open = host->apply->app_loaded;
 }
 
 void snapshot_open(struct host *host)
@@ -163,10 +187,14 @@ void snapshot_open(struct host *host)
     raft_snapshot_prepare(host->raft, apply->applied, &snapshots->meta, &snapshots->configuration);
     assert(snapshots->meta.chain == 0 || snapshots->meta.chain == apply->log_chain);
     snapshots->meta.chain = apply->log_chain;
+    snapshots->meta.has_tables = host->tables->declared;
+    if (rows_are_asked(host)) tables_freeze(host);
     snapshots->stage = SNAPSHOT_WRITING;
+    snapshots->encoded = false;
     snapshots->token = ++host->apply->tokens | APPLY_TOKEN;
     snapshots->given = 0;
     snapshots->begun_bytes = snapshots->log_bytes;
+    snapshots->apply_us = 0;
     host->space.begun = (struct space_sample){host->space.high, snapshot_weight(host)};
     host->space.written = 0;
     host->space.taking = true;
@@ -175,10 +203,7 @@ void snapshot_open(struct host *host)
     snapshots->begun_ms = system_now_ms(host->system);
     for (struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL; waiter = waiter->next)
         waiter->number = snapshots->meta.index;
-    buffer_clear(&snapshots->piece);
-    write_system(host);
-    snapshots->meta.state_hash = apply->app_loaded ? host->machine.snapshot_begin(host->machine.context) : 0;
-    snapshots->machine_open = apply->app_loaded;
+    snapshot_begin_parts(host);
     job(host,
         &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_BEGIN, .token = snapshots->token, .meta = snapshots->meta});
 }
@@ -256,7 +281,7 @@ static bool write_slice(struct host *host)
     }
     if (snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES) || !more)
         give_piece(host);
-    if (!more) finish(host);
+    snapshots->encoded = !more;
     return more && snapshots->given < AHEAD;
 }
 
@@ -277,7 +302,12 @@ bool snapshot_turn(struct host *host)
         else if (is_due(host, idle))
             snapshot_open(host);
     }
-    return snapshots->stage == SNAPSHOT_WRITING && snapshots->given < AHEAD && write_slice(host);
+    bool more =
+        snapshots->stage == SNAPSHOT_WRITING && !snapshots->encoded && snapshots->given < AHEAD && write_slice(host);
+    /* A finished snapshot lets the log go, which is the only other place that has the rows. */
+    if (snapshots->stage == SNAPSHOT_WRITING && tables_sync(host, snapshots->meta.index) && snapshots->encoded)
+        finish(host);
+    return more;
 }
 
 uint64_t snapshot_weight(const struct host *host)
@@ -373,6 +403,7 @@ void snapshot_store(struct host *host, struct slice bytes, const struct raft_sna
     if (last == NULL) return;
     snapshots->meta.system_hash = last->system_hash;
     snapshots->meta.state_hash = last->state_hash;
+    snapshots->meta.has_tables = last->has_tables;
     finish(host);
 }
 
@@ -494,6 +525,7 @@ static void taken(struct host *host, uint64_t size)
     snapshots->size = size;
     snapshots->log_bytes -= snapshots->begun_bytes;
     snapshots->taken++;
+    snapshots->asked_us = host->now_us; /* for requests that came while this snapshot was written */
     host->space.sample = (struct space_sample){size, host->space.begun.weight};
     snapshots->newest_app = snapshots->begun_app;
     snapshots->newest_ms = snapshots->begun_ms;

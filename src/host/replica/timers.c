@@ -55,7 +55,7 @@ enum error_code timers_fired(struct host *host, const struct raft_entry *entry, 
     const struct machine_timer *timer = &host->apply->timers.fired;
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     host->counters.timers_run += timer->id != 0;
-    host->counters.keys_expired += timer->id == 0;
+    host->counters.keys_expired += timer->id == 0 && timer->command.size == 0;
     if (code != ERROR_OK) report_failure(host, entry->index, timer);
     if (timer->id != 0 && host->ports.fired != NULL)
         host->ports.fired(host->ports.context, timer, &(struct reply){code, buffer_slice(&host->apply->reply)});

@@ -6,6 +6,7 @@
 #include "host/replica/replica.h"
 
 #include "base/types/batch.h"
+#include "base/types/import.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -19,6 +20,7 @@ static struct slice name_of(const struct raft_entry *entry)
     struct slice name;
     uint32_t count;
     if (entry->type != RAFT_COMMAND) return slice_text(raft_entry_type_name(entry->type));
+    if (import_is(entry->payload.bytes)) return slice_text(IMPORT_NAME);
     if (!mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)) return slice_text("?");
     if (!batch_is(entry->payload.bytes)) return name;
     bool has_call = mp_read_array(&reader, &count) && mp_skip(&reader, NULL) && mp_read_array(&reader, &count);

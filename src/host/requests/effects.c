@@ -37,7 +37,7 @@ static void on_send(struct host *host, const struct raft_effect *effect)
     } else if (message.type == RAFT_APPEND_RESULT) {
         message.append_result.clock_ms = host->ports.wall_ms(host->ports.context);
         message.append_result.eager = host->requests->live != NULL;
-        message.append_result.declines |= state_diverged(host) || host->stop.stage != STOP_NONE;
+        message.append_result.declines |= state_diverged(host) || host->lacks_rows || host->stop.stage != STOP_NONE;
     } else if (message.type == RAFT_READ_INDEX_RESULT) {
         message.read_index_result.time_ms = clock_sure_ms(host);
     }

@@ -48,6 +48,13 @@ static void send_request(struct host *host, struct waiter *waiter)
     host->ports.forward(host->ports.context, &waiter->peer, waiter->number, &request);
 }
 
+/* The leader takes the deadline of a SELECT that is repeated. So this repeats it with no time left. */
+void forward_withdraw(struct host *host, struct waiter *waiter)
+{
+    waiter_end_by(&host->waiters, waiter, host->now_us);
+    send_request(host, waiter);
+}
+
 static void send_forward(struct host *host, struct waiter *waiter)
 {
     waiter_move(&host->waiters, waiter, WAITER_FORWARDED);

@@ -15,7 +15,7 @@
 /* clang-format off */
 #define PARTS \
     X(apply) X(batch) X(bootstrap) X(clock) X(divergence) X(policy) X(requests) X(restore) X(roster) \
-    X(skips) X(snapshots) X(staged) X(system)
+    X(skips) X(snapshots) X(staged) X(system) X(tables)
 /* clang-format on */
 struct host_parts {
     struct host host; /* first, so that host_free can free it */
@@ -45,7 +45,7 @@ static void leave(struct host *host)
 static void update_ready(struct host *host)
 {
     bool able = host_runs(host) && !raft_id_none(&host->leader) && host->apply->app_loaded && host->roster->is_member &&
-                host->stop.stage == STOP_NONE && !host->skips->halted && state_trusted(host);
+                host->stop.stage == STOP_NONE && !host->skips->halted && state_trusted(host) && !host->lacks_rows;
     if (able && !host->requests->ready_armed) host->requests->ready_floor = host->apply->committed;
     host->requests->ready_armed = able;
     host->ready = able && host->apply->applied >= host->requests->ready_floor;
@@ -63,7 +63,8 @@ static void arm_timer(struct host *host)
     at_us = sooner(at_us, host->snapshots->check_us);
     at_us = sooner(at_us, host->requests->due_us);
     at_us = sooner(at_us, sooner(live_wakes_us(host), long_wakes_us(host)));
-    at_us = sooner(at_us, disks_wakes_us(host));
+    at_us = sooner(at_us, sooner(disks_wakes_us(host), host->roster->leaving.next_us));
+    at_us = sooner(at_us, sooner(tables_wakes_us(host), copies_wakes_us(host)));
     if (host->stop.stage == STOP_DONE) at_us = 0;
     if (host->dead || at_us == host->requests->timer_us) return;
     host->requests->timer_us = at_us;
@@ -157,11 +158,32 @@ void host_snapshot_done(struct host *host, const struct host_snapshot_report *re
     leave(host);
 }
 
+void host_tables_done(struct host *host, const struct tables_job *job, const struct tables_report *report)
+{
+    if (!enter(host)) return;
+    host_now(host);
+    if (job->kind <= TABLES_RESTORE)
+        tables_reported(host, job, report);
+    else if (job->file == TABLES_QUEUE && job->kind == TABLES_RECEIVE)
+        tables_queued(host, job, report);
+    else
+        copies_reported(host, job, report);
+    leave(host);
+}
+
 void host_background_done(struct host *host)
 {
     if (!enter(host)) return;
     background_done(host);
     live_catch_up(host);
+    leave(host);
+}
+
+void host_selected(struct host *host, uint64_t token, const struct select_outcome *outcome)
+{
+    if (!enter(host)) return;
+    host_now(host);
+    selects_done(host, token, outcome);
     leave(host);
 }
 
@@ -220,9 +242,7 @@ void host_refused(struct host *host, const struct raft_id *by, enum error_code c
     bool uninitialized = host->identity.cluster == 0; /* a member does not believe a peer that refuses it */
     if (code == ERROR_REMOVED && !uninitialized) host_removed(host, by->text);
     if (code == ERROR_CONFLICT) address_on_conflict(host, text);
-    /* A node that asks to join keeps asking: the refusing peer may not know yet that its id was freed. */
-    if (code == ERROR_WIPED && uninitialized && !host->bootstrap->joining)
-        host_lost_its_data(host, raft_id_none(by) ? "another node" : by->text);
+    if (code == ERROR_WIPED && uninitialized) bootstrap_on_wiped(host, raft_id_none(by) ? "another node" : by->text);
     leave(host);
 }
 
@@ -230,9 +250,10 @@ void host_receive(struct host *host, const struct identity *from, const struct r
 {
     if (!enter(host)) return;
     bool for_us = is_self(host, message->to.text) && strcmp(message->from.text, from->id) == 0;
-    if (message->type == RAFT_TIMEOUT_NOW && state_diverged(host)) for_us = false; /* this node does not take over */
+    /* A node with a wrong state, or without its rows, does not take over. */
+    if (message->type == RAFT_TIMEOUT_NOW && (state_diverged(host) || host->lacks_rows)) for_us = false;
     struct raft_message shortened;
-    if (for_us && host_runs(host) && member_may_send(host, from, message->type) &&
+    if (for_us && host_runs(host) && member_may_send(host, from, message->type) && copies_admit(host, message) &&
         disks_admit(host, &message, &shortened)) {
         contact_heard(host, from->id);
         if (message->type == RAFT_READ_INDEX_RESULT)
@@ -252,8 +273,11 @@ void host_forwarded(struct host *host, const struct identity *from, uint64_t req
     struct raft_id id = raft_id_of(from->id);
     if (member_is_accepted(host, from) || contact_may_ask(host, from, request)) {
         contact_heard(host, from->id);
-        if (request->kind != REQUEST_QUERY || !long_has_forwarded(host, &id, request_id))
+        struct waiter *known = request->kind == REQUEST_QUERY ? long_find_forwarded(host, &id, request_id) : NULL;
+        if (known == NULL)
             submit_admit(host, request_id, request, &id);
+        else if (known->state == WAITER_SELECTING)
+            waiter_end_by(&host->waiters, known, host_now(host) + request->timeout_ms * UINT64_C(1000));
     }
     leave(host);
 }
@@ -321,6 +345,7 @@ void host_peer_arriving(struct host *host, const struct identity *from)
         host_step(host, &(struct raft_event){.type = RAFT_EVENT_ARRIVING, .peer = raft_id_of(from->id)});
         forward_slow(host, from->id);
         repair_arriving(host, from->id);
+        copies_arriving(host, from->id);
     }
     leave(host);
 }
@@ -338,10 +363,21 @@ void host_cancel(struct host *host, uint64_t request_id)
 {
     if (!enter(host)) return;
     struct waiter *waiter = waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, WAITER_STATES);
+    if (waiter != NULL && waiter->state == WAITER_SELECTING) selects_cancel(host, waiter->number);
+    if (waiter != NULL && waiter->state == WAITER_FORWARDED && selects_desert(host, waiter))
+        forward_withdraw(host, waiter);
     if (waiter != NULL && waiter->state == WAITER_WATCHING)
         live_leave(host, waiter, false);
     else if (waiter != NULL)
         waiter_free(&host->waiters, waiter);
+    leave(host);
+}
+
+void host_client_ended(struct host *host, uint64_t request_id)
+{
+    if (!enter(host)) return;
+    struct waiter *waiter = waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, WAITER_STATES);
+    if (waiter != NULL) (void)selects_desert(host, waiter);
     leave(host);
 }
 
@@ -357,6 +393,13 @@ void host_stop(struct host *host)
 {
     if (!enter(host)) return;
     stop_begin(host);
+    leave(host);
+}
+
+void host_leave(struct host *host)
+{
+    if (!enter(host)) return;
+    leaving_begin(host);
     leave(host);
 }
 
@@ -393,6 +436,8 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->apply->timers.due_ms = MACHINE_NEVER;
     skips_init(host, &options->crash_marker);
     divergence_init(host, options);
+    host->tables->exists[TABLES_INCOMING] = host->tables->exists[TABLES_QUEUE] = true;
+    host->tables->exists[TABLES_OF_BACKUP] = options->has_upload;
     bootstrap_init(host, options);
     background_init(host);
     return host;
@@ -405,6 +450,7 @@ void host_free(struct host *host)
     host->dead = true;
     background_abandon(host);
     live_close(host);
+    selects_deinit(host);
     reads_deinit(host);
     waiters_deinit(&host->waiters);
     snapshot_deinit(host);
@@ -419,6 +465,7 @@ void host_free(struct host *host)
     memory_free(host->skips->list);
     memory_free(host->roster->members);
     memory_free(host->roster->contacts);
+    tables_free_changes(host->tables);
     buffer_deinit(&host->bundle);
     buffer_deinit(&host->config);
     buffer_deinit(&host->first_configuration);
@@ -448,7 +495,7 @@ static bool apply_turn(struct host *host, uint64_t until_us)
 {
     struct requests *requests = host->requests;
     if (host->apply->reported >= host->apply->committed) return false;
-    if (machine_busy(host) || host->apply->rest_until_us != 0) return false;
+    if (machine_busy(host) || host->apply->rest_until_us != 0 || !tables_let_apply(host)) return false;
     bool many = host->apply->committed >= host->apply->applied + APPLY_BATCH_MIN;
     requests->deferred = until_us > 0 && (many || requests->applied_long) && !requests->deferred;
     if (requests->deferred) return true;
@@ -488,7 +535,10 @@ bool host_turn(struct host *host)
     more |= compare_turn(host);
     more |= reads_run(host, until_us);
     more |= live_turn(host, until_us);
+    if (host->requests->selects.first != NULL) more |= selects_turn(host);
     more |= snapshot_turn(host);
+    copies_turn(host);
+    more |= tables_turn(host);
     more |= restore_sweep(host);
     more |= apply_tend(host);
     more |= long_turn(host, more);

@@ -8,9 +8,16 @@
  * request that still lacks its first result after half of its time has the view run in spite of its debt, as a plain
  * query would.
  *
+ * A query that has not read ctx.user has the same result for every user. So a shared view runs as the user of its first
+ * request. If that run reads ctx.user, its result is dropped, and each request moves to a personal view, which only
+ * requests with the same user share. They return when the query no longer reads ctx.user.
+ *
  * A request first takes part in a read round, so its result is not older than any result that a node has given before.
  * Indexes could not promise that: the tag may come from another cluster. Only a tag of this very process saves the
  * round.
+ *
+ * The view of a SELECT (selects.c) becomes dirty when an entry that changes one of its tables is applied. If that
+ * happens while the SELECT runs, the result is recent enough only for the requests that came before the SELECT began.
  *
  * The time moves only with entries. While a view depends on it, this node asks the leader for clock entries.
  */
@@ -39,7 +46,17 @@ enum view_stage {
     VIEW_TIMED,         /* not dirty, requests wait, and the result depends on the time */
     VIEW_UNUSED,        /* no request waits */
     VIEW_LONG,          /* dirty, and runs in the background, or waits for that (long.c) */
+    VIEW_SELECTING,     /* dirty, and waits for its SELECT */
+    VIEW_SELECTED,      /* dirty, and takes the outcome of its SELECT as soon as the machine is not busy */
     VIEW_STAGES
+};
+
+/* What a view knows about its SELECT. */
+struct view_select {
+    uint64_t token;                /* of the last one */
+    uint64_t index;                /* at which that began: see shown_index */
+    uint64_t written;              /* the set of tables that have changed since then */
+    struct select_outcome outcome; /* its body is kept only in VIEW_SELECTED */
 };
 
 struct view {
@@ -51,15 +68,19 @@ struct view {
     enum view_stage stage;
     uint64_t since_us; /* when it entered that stage */
     struct debt debt;
+    struct view_select *select; /* null: the query is not a SELECT */
     bool dirty, timed;
-    bool expensive; /* its last run took CHEAP_US or more */
-    bool needed;    /* it runs in spite of its debt */
+    bool personal;   /* its user is part of its key */
+    bool reads_user; /* its last run has read ctx.user */
+    bool expensive;  /* its last run took CHEAP_US or more */
+    bool needed;     /* it runs in spite of its debt */
     enum error_code code;
     struct blob *result; /* null: it has not run yet */
     uint64_t hash;       /* of code and result; 0: none */
     uint64_t index;      /* at which it ran: see shown_index */
     size_t bytes;        /* its part of live->bytes */
-    struct slice query;  /* [name, arguments], after the struct */
+    struct slice query;  /* the body of its first request, after the struct */
+    struct slice key;    /* the part of `query` that its requests have in common */
 };
 
 /* Exists only while there are views. */
@@ -72,7 +93,8 @@ struct live {
     struct view *running; /* in the background; null: none */
     struct view *touched; /* by a command in the background, which owns this list and `readers` until it has ended */
     size_t count, bytes;
-    raft_index applied; /* the applied index and epoch that the views know */
+    size_t select_count; /* of the views that have a `select` */
+    raft_index applied;  /* the applied index and epoch that the views know */
     uint64_t epoch;
     uint64_t ticked_us; /* when this node last asked for a clock entry */
     bool urgent;        /* a first result waits for a clock entry */
@@ -105,6 +127,8 @@ static void settle(struct host *host, struct view *view)
 {
     if (view->stage == VIEW_RESTING && host->now_us < view->since_us + PACE_US) return;
     if (view->stage == VIEW_LONG && (view->waiters.count > 0 || view == host->requests->live->running)) return;
+    if (view->stage == VIEW_SELECTED || (view->stage == VIEW_SELECTING && view->waiters.count > 0)) return;
+    if (view->stage == VIEW_SELECTING) selects_cancel(host, view->select->token);
     enum view_stage stage = view->timed ? VIEW_TIMED : VIEW_IDLE;
     if (view->dirty) stage = view->expensive ? VIEW_DUE_EXPENSIVE : VIEW_DUE;
     if (view->waiters.count == 0) stage = VIEW_UNUSED;
@@ -137,17 +161,28 @@ static void touched(void *context, struct state_reader *reader)
     settle(host, view);
 }
 
-static struct view **find(struct host *host, struct slice query)
+static struct slice key_of(struct slice query, bool personal)
 {
-    struct view **at = &host->requests->live->slots[hash_seeded(query.data, query.size, host->boot_id) % SLOTS];
-    while (*at != NULL && !slice_equal((*at)->query, query)) at = &(*at)->beside;
+    return personal ? query : call_split(query, &(struct slice){0});
+}
+
+static struct view **find(struct host *host, struct slice query, bool personal)
+{
+    struct slice key = key_of(query, personal);
+    struct view **at = &host->requests->live->slots[hash_seeded(key.data, key.size, host->boot_id) % SLOTS];
+    while (*at != NULL && ((*at)->personal != personal || !slice_equal((*at)->key, key))) at = &(*at)->beside;
     return at;
 }
 
-static struct view *view_new(struct host *host, struct slice query)
+/* Finds the view, or makes it. */
+static struct view *view_of(struct host *host, struct slice query, bool personal)
 {
-    struct view *view = memory_zero(1, sizeof *view + query.size);
+    struct view **at = find(host, query, personal);
+    if (*at != NULL) return *at;
+    struct view *view = *at = memory_zero(1, sizeof *view + query.size);
     view->query = slice_of(memcpy(view + 1, query.data, query.size), query.size);
+    view->key = key_of(view->query, personal);
+    view->personal = personal;
     view->reader.readers = &host->requests->live->readers;
     view->dirty = true;
     host->requests->live->count++;
@@ -155,15 +190,33 @@ static struct view *view_new(struct host *host, struct slice query)
     return view;
 }
 
+/* Returns the view that serves a request. */
+static struct view *choose_view(struct host *host, struct slice query)
+{
+    struct view *view = *find(host, query, true);
+    if (view != NULL && view->reads_user) return view;
+    view = view_of(host, query, false);
+    if (view->dirty || !view->reads_user) return view;
+    view = view_of(host, query, true);
+    view->reads_user = true;
+    return view;
+}
+
 static void view_free(struct host *host, struct view *view)
 {
     struct live *live = host->requests->live;
-    *find(host, view->query) = view->beside;
+    *find(host, view->query, view->personal) = view->beside;
     dequeue(live, view);
     live->count--;
     live->bytes -= view->bytes;
     state_reader_forget(&view->reader);
     blob_unref(view->result);
+    if (view->select != NULL) {
+        live->select_count--;
+        selects_cancel(host, view->select->token);
+        buffer_deinit(&view->select->outcome.body);
+        memory_free(view->select);
+    }
     memory_free(view);
 }
 
@@ -178,6 +231,7 @@ static void live_open(struct host *host)
     for (int stage = 0; stage < VIEW_STAGES; stage++) live->queues[stage].end = &live->queues[stage].first;
     state_readers_init(&live->readers, touched, host);
     live->epoch = host->apply->epoch;
+    host->tables->changed = 0;
     observe(host, &live->readers.observer);
 }
 
@@ -230,6 +284,19 @@ static bool follows(const struct host *host)
            (host->role == RAFT_LEADER || (host->now_us < cut_off_us(host) && !disk_blocked(host)));
 }
 
+/* A view that becomes dirty may move to a stage that is visited later, which does no harm. */
+static void touch_tables(struct host *host, uint64_t tables)
+{
+    for (int stage = 0; stage < VIEW_STAGES; stage++) {
+        for (struct view *view = host->requests->live->queues[stage].first, *next; view != NULL; view = next) {
+            next = view->next;
+            if (view->select == NULL) continue;
+            view->select->written |= tables;
+            if (!view->dirty && (view->select->outcome.tables & tables) != 0) touched(host, &view->reader);
+        }
+    }
+}
+
 /* Handles the changes that the observer of the state does not report. May close all views. */
 void live_catch_up(struct host *host)
 {
@@ -242,6 +309,8 @@ void live_catch_up(struct host *host)
     if (machine_busy(host)) return;
     for (; live->touched != NULL; live->touched = live->touched->next_touched) touched(host, &live->touched->reader);
     if (live->applied == host->apply->applied) return;
+    if (live->select_count > 0 && host->tables->changed != 0) touch_tables(host, host->tables->changed);
+    host->tables->changed = 0;
     live->applied = host->apply->applied;
     state_readers_advance(&live->readers);
 }
@@ -313,15 +382,20 @@ static void send_result(struct host *host, const struct view *view, struct waite
     answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }
 
-/* Answers the request from a view that is not dirty, or lets it wait for a change. */
-static void offer(struct host *host, struct view *view, struct waiter *waiter)
+/* Answers the request from a result that is recent enough for it, or lets it wait for a change. */
+static void deliver(struct host *host, struct view *view, struct waiter *waiter)
 {
-    view->index = shown_index(host);
-    if (awaits_time(host, view, waiter->live_min_ms)) return;
     if (waiter->live_hash != view->hash || host->now_us >= waiter->live_until_us)
         send_result(host, view, waiter);
     else if (waiter->deadline_us != waiter->live_until_us)
         set_deadline(host, waiter, waiter->live_until_us);
+}
+
+/* Does that for a view that is not dirty, unless the time is behind. */
+static void offer(struct host *host, struct view *view, struct waiter *waiter)
+{
+    view->index = shown_index(host);
+    if (!awaits_time(host, view, waiter->live_min_ms)) deliver(host, view, waiter);
 }
 
 void live_admit(struct host *host, struct waiter *waiter)
@@ -361,10 +435,9 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
     }
     live_catch_up(host);
     if (host->requests->live == NULL) live_open(host);
-    struct view **at = find(host, waiter->body.bytes);
-    if (*at == NULL) *at = view_new(host, waiter->body.bytes);
-    struct view *view = *at;
+    struct view *view = choose_view(host, waiter->body.bytes);
     waiter->live_min_ms = min_ms < MACHINE_NEVER - 1 ? min_ms : host->system->clock_ms + 1;
+    waiter->in_select = false;
     waiter_move_to(&host->waiters, waiter, WAITER_WATCHING, &view->waiters);
     bool goes_on = waiter->consistency == CONSISTENCY_STALE && waiter->live_hash == view->hash && view->hash != 0;
     if (goes_on && waiter->live_until_us > waiter->deadline_us)
@@ -428,31 +501,101 @@ static enum error_code query(struct host *host, struct view *view)
     return code;
 }
 
-/* Takes the result of a run. */
-static void ran(struct host *host, struct view *view, enum error_code code)
+/* Moves the requests of a shared view that has read ctx.user to personal views. */
+static void split(struct host *host, struct view *shared)
+{
+    for (struct waiter *waiter; (waiter = shared->waiters.first) != NULL;) {
+        struct view *view = choose_view(host, waiter->body.bytes);
+        waiter_move_to(&host->waiters, waiter, WAITER_WATCHING, &view->waiters);
+        if (!view->dirty) offer(host, view, waiter);
+        settle(host, view);
+    }
+}
+
+/* Makes the reply the view's result. Returns false if there is no memory for it. */
+static bool keep(struct host *host, struct view *view, enum error_code code, const struct buffer *reply,
+                 bool reads_user)
 {
     struct live *live = host->requests->live;
-    const struct buffer *reply = &host->apply->reply;
     view->code = code;
-    host->counters.live_runs++;
-    if (view->code == ERROR_INTERNAL) {
-        machine_failed(host, host->apply->applied);
-        return;
-    }
     live->bytes -= view->bytes;
     view->bytes = sizeof *view + view->query.size + reply->size + view->reader.count * STATE_READ_BYTES;
     live->bytes += view->bytes;
     if (live->bytes > live_bytes_max(host)) {
         refuse(host, view);
-        return;
+        return false;
     }
     blob_unref(view->result);
     view->result = blob_new(reply->data, reply->size);
-    view->hash = hash_seeded(reply->data, reply->size, view->code) | 1;
+    view->reads_user = reads_user;
+    struct slice user = {0};
+    if (view->reads_user) call_split(view->query, &user); /* so that no other user's tag matches */
+    view->hash = hash_seeded(reply->data, reply->size, view->code ^ access_user_owner(user)) | 1;
     view->dirty = false;
-    view->timed = host->machine.saw_time != NULL && host->machine.saw_time(host->machine.context);
+    return true;
+}
+
+static void begin_select(struct host *host, struct view *view)
+{
+    host->requests->live->select_count += view->select == NULL;
+    if (view->select == NULL) view->select = memory_alloc(sizeof *view->select);
+    *view->select = (struct view_select){.index = shown_index(host)};
+    view->select->token = selects_start(host, buffer_slice(&host->apply->reply), view);
+    for (struct waiter *waiter = view->waiters.first; waiter != NULL; waiter = waiter->next)
+        waiter->in_select = host->apply->timers.due_ms > waiter->live_min_ms;
+    move(host, view, VIEW_SELECTING);
+}
+
+void live_selected(struct host *host, struct view *view, const struct select_outcome *outcome)
+{
+    view->select->outcome = *outcome;
+    view->select->outcome.body = (struct buffer){0};
+    buffer_append_slice(&view->select->outcome.body, buffer_slice(&outcome->body));
+    move(host, view, VIEW_SELECTED);
+}
+
+/* A SELECT that could not run to its end leaves the view dirty. */
+static void end_select(struct host *host, struct view *view)
+{
+    struct select_outcome *outcome = &view->select->outcome;
+    move(host, view, VIEW_RESTING);
+    if (outcome->code == ERROR_TIMEOUT || outcome->code == ERROR_UNAVAILABLE) {
+        while (view->waiters.first != NULL)
+            answer(host, view->waiters.first, outcome->code, buffer_slice(&outcome->body));
+    } else if (keep(host, view, outcome->code, &outcome->body, view->reads_user)) {
+        view->timed = false;
+        view->dirty = (view->select->written & outcome->tables) != 0;
+        view->index = view->select->index;
+        for (struct waiter *waiter = view->waiters.first, *next; waiter != NULL; waiter = next) {
+            next = waiter->next;
+            if (!view->dirty)
+                offer(host, view, waiter);
+            else if (waiter->in_select)
+                deliver(host, view, waiter);
+        }
+    }
+    buffer_deinit(&outcome->body);
+    charge(host, view, host->now_us - outcome->took_us);
+}
+
+/* Takes the result of a run. A shared view does not run a SELECT that has a user, because it is split anyway. */
+static void ran(struct host *host, struct view *view, enum error_code code)
+{
+    bool reads_user = host->machine.saw != NULL && host->machine.saw(host->machine.context, MACHINE_USER);
+    host->counters.live_runs++;
+    if (code == ERROR_INTERNAL) {
+        machine_failed(host, host->apply->applied);
+        return;
+    }
+    if (machine_selects(host, code) && (view->personal || !reads_user)) {
+        begin_select(host, view);
+        return;
+    }
+    if (!keep(host, view, code, &host->apply->reply, reads_user)) return;
+    view->timed = host->machine.saw != NULL && host->machine.saw(host->machine.context, MACHINE_TIME);
     host_now(host);
     if (!batch_is(view->query)) move(host, view, VIEW_RESTING);
+    if (view->reads_user && !view->personal) split(host, view);
     for (struct waiter *waiter = view->waiters.first, *next; waiter != NULL; waiter = next) {
         next = waiter->next;
         offer(host, view, waiter);
@@ -517,6 +660,7 @@ bool live_turn(struct host *host, uint64_t until_us)
     if (live == NULL || machine_busy(host)) return false;
     host_now(host);
     pay_debts(host);
+    while ((view = live->queues[VIEW_SELECTED].first) != NULL && reads_may_run(host)) end_select(host, view);
     while ((view = live->queues[VIEW_RESTING].first) != NULL && host->now_us >= view->since_us + PACE_US)
         settle(host, view);
     while ((view = live->queues[VIEW_UNUSED].first) != NULL && host->now_us >= view->since_us + UNUSED_US)

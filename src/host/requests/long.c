@@ -12,19 +12,19 @@
 
 /* ---- plain queries ---- */
 
-bool long_has_forwarded(const struct host *host, const struct raft_id *from, uint64_t request_id)
+struct waiter *long_find_forwarded(const struct host *host, const struct raft_id *from, uint64_t request_id)
 {
     for (enum waiter_state state = WAITER_LONG; state <= WAITER_RUNNING; state++) {
-        for (const struct waiter *at = host->waiters.lists[state].first; at != NULL; at = at->next) {
-            if (at->remote && at->request_id == request_id && raft_id_equal(&at->peer, from)) return true;
+        for (struct waiter *at = host->waiters.lists[state].first; at != NULL; at = at->next) {
+            if (at->remote && at->request_id == request_id && raft_id_equal(&at->peer, from)) return at;
         }
     }
-    return false;
+    return NULL;
 }
 
 void long_queue(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
-    if (waiter->remote && long_has_forwarded(host, &waiter->peer, waiter->request_id)) {
+    if (waiter->remote && long_find_forwarded(host, &waiter->peer, waiter->request_id) != NULL) {
         waiter_free(&host->waiters, waiter);
         return;
     }
@@ -51,23 +51,51 @@ static void query_ended(struct host *host, enum error_code code)
     long_query_ended(host);
 }
 
+/* ---- the check of a deploy, which loads the new version ---- */
+
+static enum error_code run_check(struct host *host)
+{
+    struct mp_reader reader = mp_reader_of(host->requests->long_queries.body.bytes);
+    struct slice arguments = {0}, bundle = {0};
+    (void)(mp_read_array(&reader, &(uint32_t){0}) && mp_skip(&reader, NULL) && mp_skip(&reader, &arguments) &&
+           mp_get_string(arguments, "bundle", &bundle));
+    return host->ports.check_selects(host->ports.context, bundle, &host->requests->long_queries.refusal);
+}
+
+static void check_ended(struct host *host, enum error_code code)
+{
+    struct waiter *waiter = host->waiters.lists[WAITER_RUNNING].first;
+    blob_unref(host->requests->long_queries.body.blob);
+    if (waiter != NULL && code == ERROR_SCRIPT) {
+        struct error shown;
+        error_set(&shown, code, "the app is refused, nothing has changed: %.400s",
+                  host->requests->long_queries.refusal.text);
+        answer_error(host, waiter, code, shown.text);
+    } else if (waiter != NULL) {
+        waiter->checked = code == ERROR_OK;
+        arrive_again(host, waiter);
+    }
+    long_query_ended(host);
+}
+
+/* ---- taking turns ---- */
+
 /* The state may have changed while the query has waited, so it is admitted again. */
 static bool start_plain(struct host *host)
 {
     static const struct machine_call call = {.query = true, .run = run_query, .ended = query_ended};
+    static const struct machine_call check = {.query = true, .run = run_check, .ended = check_ended};
     struct waiter *waiter;
     do waiter = host->waiters.lists[WAITER_LONG].first;
-    while (waiter != NULL && !reads_admit(host, waiter, waiter->live_min_ms));
+    while (waiter != NULL && waiter->kind != REQUEST_ADMIN && !reads_admit(host, waiter, waiter->live_min_ms));
     if (waiter == NULL) return false;
     waiter_move(&host->waiters, waiter, WAITER_RUNNING);
     host->requests->long_queries.body = waiter->body;
     blob_ref(waiter->body.blob);
     buffer_clear(&host->apply->reply);
-    background_start(host, &call, machine_figures(host));
+    background_start(host, waiter->kind == REQUEST_ADMIN ? &check : &call, machine_figures(host));
     return true;
 }
-
-/* ---- taking turns ---- */
 
 static bool snapshot_has_work(const struct host *host)
 {

@@ -158,12 +158,14 @@ bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
 
 void reads_answer(struct host *host, struct waiter *waiter, enum error_code code, uint64_t min_ms)
 {
-    bool old = host->system->clock_ms < min_ms && host->machine.saw_time != NULL;
+    bool old = host->system->clock_ms < min_ms && host->machine.saw != NULL;
     if (code == ERROR_INTERNAL)
         machine_failed(host, host->apply->applied);
     else if (code == ERROR_TIMEOUT)
         long_queue(host, waiter, min_ms);
-    else if (old && host->machine.saw_time(host->machine.context))
+    else if (machine_selects(host, code))
+        selects_queue(host, waiter, buffer_slice(&host->apply->reply));
+    else if (old && host->machine.saw(host->machine.context, MACHINE_TIME))
         await_time(host, waiter, min_ms);
     else if (!large_postpone(host, waiter, host->apply->reply.size))
         answer(host, waiter, code, buffer_slice(&host->apply->reply));

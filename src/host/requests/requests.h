@@ -21,9 +21,17 @@ struct peaks {
 /* Queries that are too long for the foreground (long.c). */
 struct long_queries {
     struct raft_payload body; /* of the plain query that runs; a reference */
+    struct error refusal;     /* of the deploy that is checked in its place */
     raft_index floor;         /* the next one waits until this entry is applied */
     uint64_t rest_until_us;   /* and until this time; 0: it need not */
     bool live_next;           /* a live query goes before a plain one */
+};
+
+struct view;
+
+struct selects {
+    struct select *first, **end; /* those that wait or run, in the order of their tokens */
+    uint64_t token;              /* the last one used */
 };
 
 struct requests {
@@ -36,6 +44,7 @@ struct requests {
     uint64_t due_us;      /* when a timer of the app needs a turn */
     struct reads reads;
     struct long_queries long_queries;
+    struct selects selects;
     struct live *live; /* null: there are no live queries */
     bool ready_armed;  /* the node is ready once it has applied ready_floor */
     raft_index ready_floor;
@@ -45,6 +54,12 @@ struct requests {
 static inline bool reads_may_run(const struct host *host)
 {
     return !host->dead && !restoring(host) && !half_applied(host) && !machine_busy(host);
+}
+
+/* Returns whether the machine has answered its last query, which ended with `code`, with a SELECT. */
+static inline bool machine_selects(const struct host *host, enum error_code code)
+{
+    return code == ERROR_OK && host->machine.selects != NULL && host->machine.selects(host->machine.context);
 }
 
 /* ---- limits.c ---- */
@@ -64,13 +79,26 @@ void reads_answer(struct host *host, struct waiter *waiter, enum error_code code
 /* ---- long.c ---- */
 void long_queue(struct host *host, struct waiter *waiter, uint64_t min_ms); /* The query has returned TIMEOUT. */
 void long_query_ended(struct host *host);                                   /* Lets other work go first. */
-/* Returns whether this query of another node is queued or running here. That node repeats it while it waits. */
-bool long_has_forwarded(const struct host *host, const struct raft_id *from, uint64_t request_id);
+/* Returns this query of another node if it is queued or running here, or null. That node repeats it while it waits. */
+struct waiter *long_find_forwarded(const struct host *host, const struct raft_id *from, uint64_t request_id);
 /* Starts or interrupts a call in the background. `more`: short queries or a snapshot have work left. */
 bool long_turn(struct host *host, bool more);
 uint64_t long_wakes_us(const struct host *host);
 
+/* ---- selects.c ---- */
+/* These two copy a SELECT of the machine. selects_start returns its token, and later calls live_selected. */
+void selects_queue(struct host *host, struct waiter *waiter, struct slice bytes);
+uint64_t selects_start(struct host *host, struct slice bytes, struct view *view);
+/* If the request is a SELECT, in whatever state, lets it end within a second, and returns true. */
+bool selects_desert(struct host *host, struct waiter *waiter);
+void selects_cancel(struct host *host, uint64_t token);        /* An unknown token is ignored. */
+void selects_expire(struct host *host, struct waiter *waiter); /* Answers it at its deadline. */
+void selects_done(struct host *host, uint64_t token, const struct select_outcome *outcome);
+bool selects_turn(struct host *host);
+void selects_deinit(struct host *host);
+
 /* ---- live.c ---- */
+void live_selected(struct host *host, struct view *view, const struct select_outcome *outcome);
 void live_admit(struct host *host, struct waiter *waiter); /* Turns a LIVE request into a query with `live` set. */
 void live_route(struct host *host, struct waiter *waiter);
 void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms); /* Called where a plain query would run. */
@@ -104,8 +132,9 @@ void submit_send_refusals(struct host *host); /* Sends what answer_later has not
 /* ---- forward.c ---- */
 void forward_or_park(struct host *host, struct waiter *waiter);
 void forward_answered(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply);
-void forward_lost(struct host *host, const struct raft_id *id); /* Called when the connection to that node breaks. */
-void forward_gone(struct host *host, const struct raft_id *id); /* Called when that node's process has ended. */
+void forward_withdraw(struct host *host, struct waiter *waiter); /* Lets the leader end a FORWARDED SELECT. */
+void forward_lost(struct host *host, const struct raft_id *id);  /* Called when the connection to that node breaks. */
+void forward_gone(struct host *host, const struct raft_id *id);  /* Called when that node's process has ended. */
 /* Notes that the answers of that node may never come. It only sets times, and so may be used within effects. */
 void forward_doubt(struct host *host, const struct raft_id *id);
 void forward_slow(struct host *host, const char *id);           /* Notes that a link to or from that node is slow. */

@@ -196,6 +196,13 @@ void host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "state_bytes_max", host->settings.state_bytes_max);
     mp_put_hex(&map, "state_hash", host_applied(host).state_hash);
     mp_put_boolean(&map, "stopping", host->stop.stage != STOP_NONE);
+    const struct host_tables tables = host_tables(host);
+    mp_put_text(&map, "tables",
+                tables.lacking    ? "lacking"
+                : tables.full     ? "full"
+                : tables.delayed  ? "delayed"
+                : tables.declared ? "ok"
+                                  : "none");
     mp_put_u64(&map, "term", host->term);
     write_terms(host, mp_put(&map, "terms"));
     mp_put_u64(&map, "time_ms", system_now_ms(host->system));
@@ -285,5 +292,7 @@ struct host_load host_load(const struct host *host)
         .clock_ms = system_now_ms(host->system),
         .disk_slow = monitor->disk.on,
         .apply_slow = monitor->apply.on,
+        .slowest_us = monitor->apply.longest_us,
+        .slowest = monitor->apply.command,
     };
 }

@@ -215,6 +215,11 @@ static void answer_leader_address(struct host *host, struct waiter *waiter)
 /* Snapshots, backups and a node's own settings do not go to the leader. Returns false for any other admin request. */
 static bool route_local_admin(struct host *host, struct waiter *waiter)
 {
+    struct slice arguments;
+    if (is_admin_action(waiter, "tables", &arguments)) {
+        upload_route(host, waiter, arguments);
+        return true;
+    }
     if (!snapshot_is_asked(waiter)) return settings_ask(host, waiter);
     snapshot_route(host, waiter);
     return true;
@@ -239,6 +244,16 @@ static bool fenced_off(const struct host *host, const struct waiter *waiter)
 {
     uint64_t fence_term = host->system->fence_offset + host->term;
     return waiter->fence != 0 && (host->role != RAFT_LEADER || waiter->fence != fence_term);
+}
+
+/* An ad hoc SELECT runs on the node that it was sent to, so that a report can spare the leader. */
+static bool follower_may_read(const struct host *host, const struct waiter *waiter)
+{
+    struct mp_reader reader = mp_reader_of(waiter->body.bytes);
+    struct slice name;
+    return host->settings.follower_reads != 0 ||
+           (host->tables->declared && mp_read_array(&reader, &(uint32_t){0}) && mp_read_string(&reader, &name) &&
+            slice_equal(name, slice_text(SELECT_NAME)));
 }
 
 /* Always moves the waiter out of ARRIVED. */
@@ -267,7 +282,7 @@ static void route(struct host *host, struct waiter *waiter)
         answer_leader_address(host, waiter);
     } else if (waiter->remote) {
         answer_later(host, waiter, ERROR_NOT_LEADER, NULL); /* a forwarded request is never forwarded again */
-    } else if (waiter->kind == REQUEST_QUERY && host->settings.follower_reads != 0 && host->apply->app_loaded &&
+    } else if (waiter->kind == REQUEST_QUERY && follower_may_read(host, waiter) && host->apply->app_loaded &&
                !raft_id_none(&host->leader) && host_runs(host) && !host->skips->halted && !disk_blocked(host)) {
         waiter_move(&host->waiters, waiter, WAITER_QUERY);
     } else {
@@ -316,8 +331,20 @@ void submit_expire(struct host *host)
             answer_at_limit(host, waiter, waiter->live ? LIMIT_LIVE_RESULTS : LIMIT_CLIENT_MEMORY);
         } else if (waiter->state == WAITER_COMMAND && host->batch->awaits_commits) {
             answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
+        } else if (waiter->state == WAITER_SELECTING || (waiter->deserted && waiter->deadline_us <= host->now_us)) {
+            selects_expire(host, waiter);
+        } else if (waiter->state == WAITER_COMMAND && !tables_let_propose(host)) {
+            answer_error(host, waiter, ERROR_UNAVAILABLE,
+                         "the leader's SQL tables were still behind its log: it was not done");
+        } else if (waiter->kind == REQUEST_ADMIN && (waiter->state == WAITER_LONG || waiter->state == WAITER_RUNNING)) {
+            answer_error(host, waiter, ERROR_UNAVAILABLE,
+                         "the leader could not load the app in time: it was not deployed");
         } else if (waiter->state == WAITER_WATCHING) {
             live_leave(host, waiter, true);
+        } else if (waiter->deadline_us <= host->now_us && waiter->state == WAITER_READING && host->tables->full) {
+            answer_error(
+                host, waiter, ERROR_TIMEOUT,
+                "this node's disk is full, so it cannot write its SQL tables: free some space, or ask another node");
         } else if (waiter->deadline_us <= host->now_us && waits_for_machine(host, waiter)) {
             answer_error(host, waiter, overdue_rows[waiter->state].code,
                          "this node was busy with a long command or query: try again, or ask another node");

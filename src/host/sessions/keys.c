@@ -15,6 +15,7 @@
 
 #include "base/hash.h"
 #include "base/types/limits.h"
+#include "base/types/provenance.h"
 
 #include <assert.h>
 #include <stddef.h>
@@ -22,6 +23,7 @@
 #define BLOCK_BYTES 16384 /* a block is full with the record that reaches this size */
 #define BLOCK_HEAD  8
 #define GAP_PARTS   16 /* a gap between entries ages keys by at most this part of the minimum */
+#define USER_PARTS  16 /* a user may take this part of the free room */
 
 #define AGE_AT      16
 #define AGE_MASK    ((UINT64_C(1) << 40) - 1)
@@ -134,10 +136,10 @@ static struct block block_at(const struct keys *keys, uint64_t position)
     return block_of((uint64_t)key.integer, value.string);
 }
 
-static void put_block(struct keys *keys, uint64_t position, struct state_value value)
+static void put(struct keys *keys, struct state_table *table, struct state_key key, struct state_value value)
 {
     state_begin(keys->tree);
-    bool fits = state_put(keys->tree, keys->blocks, state_key_integer((int64_t)position), value);
+    bool fits = state_put(keys->tree, table, key, value);
     assert(fits); /* two levels deep */
     state_commit(keys->tree);
 }
@@ -214,6 +216,20 @@ bool keys_full(const struct keys *keys, const struct settings *settings)
     return keys_bytes(keys) >= settings->idempotency_bytes_max && keys_reach_ms(keys) < keys->min_ms;
 }
 
+static uint64_t share_used(const struct keys *keys, uint64_t sharer)
+{
+    const struct state_table *shares = state_get_table(state_root(keys->tree), KEYS_SHARES);
+    struct state_value bytes = shares != NULL ? state_get(shares, state_key_integer((int64_t)sharer)) : state_nil();
+    return bytes.type == STATE_INTEGER ? (uint64_t)bytes.integer : 0;
+}
+
+bool keys_share_is_full(const struct keys *keys, const struct settings *settings, uint64_t sharer)
+{
+    uint64_t room = settings->idempotency_bytes_max;
+    uint64_t needed = sharer == 0 ? 0 : share_used(keys, sharer) * (sharer == OWNER_ANONYMOUS ? 1 : USER_PARTS);
+    return needed > 0 && needed + keys_bytes(keys) > room && needed + keys_promised_bytes(keys) > room;
+}
+
 bool keys_overdue(const struct keys *keys, const struct settings *settings)
 {
     uint64_t age_ms = keys_reach_ms(keys);
@@ -239,7 +255,7 @@ static size_t forget_oldest(struct keys *keys)
     keys->first = (struct key_mark){keys->first.position + size, keys->first.number + 1};
     if (keys->first.position < block_end(&block)) return size;
     if (block.start.position < newest_position(keys))
-        put_block(keys, block.start.position, state_nil());
+        put(keys, keys->blocks, state_key_integer((int64_t)block.start.position), state_nil());
     else
         buffer_deinit(&keys->newest);
     keys->first.number = is_empty(keys) ? keys->end.number : block_at(keys, keys->first.position).start.number;
@@ -265,8 +281,9 @@ void keys_advance(struct keys *keys, const struct settings *settings, uint64_t p
     keys->setting_ms = settings->idempotency_min_ms;
     if (lowered && keys->min_ms > KEYS_GRACE_MS) keys->min_ms = KEYS_GRACE_MS;
     if (keys->min_ms < keys->setting_ms) keys->min_ms = keys->setting_ms;
-    uint64_t gap_ms_max = keys->min_ms / GAP_PARTS;
-    keys->age_ms += passed_ms < gap_ms_max ? passed_ms : gap_ms_max;
+    uint64_t gap_ms_max = keys->min_ms / GAP_PARTS, gap_ms = passed_ms < gap_ms_max ? passed_ms : gap_ms_max;
+    keys->age_ms += gap_ms;
+    if (keys->age_ms % keys->min_ms < gap_ms) put(keys, state_root(keys->tree), KEYS_SHARES, state_nil());
     if (lowered) keys->lower_ms = keys->age_ms + keys->min_ms;
     if (keys->age_ms >= keys->lower_ms) keys->min_ms = keys->setting_ms;
     forget_slice(keys, settings);
@@ -314,7 +331,7 @@ bool keys_find(struct keys *keys, const uint8_t name[KEY_NAME_SIZE], struct kept
 }
 
 void keys_add(struct keys *keys, const struct settings *settings, const uint8_t name[KEY_NAME_SIZE],
-              const struct kept *kept, uint64_t seed)
+              const struct kept *kept, uint64_t seed, uint64_t sharer)
 {
     assert(keys_indexed(keys)); /* keys_find has looked for this key */
     if (is_empty(keys)) keys->seed = seed;
@@ -329,8 +346,16 @@ void keys_add(struct keys *keys, const struct settings *settings, const uint8_t 
     keys->chain = hash_seeded(keys->newest.data + at, size, keys->chain);
     keys->end = (struct key_mark){keys->end.position + size, keys->end.number + 1};
     index_block(keys);
+    if (sharer != 0) {
+        uint64_t used = share_used(keys, sharer) + size + KEY_INDEX_COST;
+        state_begin(keys->tree);
+        struct state_table *shares = state_make_table(keys->tree, state_root(keys->tree), KEYS_SHARES);
+        state_put(keys->tree, shares, state_key_integer((int64_t)sharer), state_integer((int64_t)used));
+        state_commit(keys->tree);
+    }
     if (keys->newest.size >= BLOCK_BYTES) {
-        put_block(keys, newest_position(keys), state_string(buffer_slice(&keys->newest)));
+        put(keys, keys->blocks, state_key_integer((int64_t)newest_position(keys)),
+            state_string(buffer_slice(&keys->newest)));
         buffer_deinit(&keys->newest);
     }
     forget_slice(keys, settings);

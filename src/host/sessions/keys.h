@@ -6,6 +6,9 @@
  * or when it is older than idempotency_max_ms. A new key is refused only if the keys that are younger than the minimum
  * fill idempotency_bytes_max.
  *
+ * A user has only a share: in each period of the minimum, a sixteenth of the room that young keys leave free. Anonymous
+ * clients together may take as much as stays free. The table KEYS_SHARES has the bytes of this period, by owner.
+ *
  * Keys age by a clock of their own, on which a gap between two entries counts as at most a sixteenth of the minimum. So
  * a leader whose clock is far ahead cannot make all keys expire at once. One entry forgets only about KEYS_SLICE_BYTES.
  * Keys may therefore be forgotten late, but never early.
@@ -30,6 +33,7 @@
 #define KEY_INDEX_COST   16 /* bytes of the index that count for each key, in addition to its record */
 #define KEYS_SLICE_BYTES 262144
 #define KEYS_GRACE_MS    300000
+#define KEYS_SHARES      state_key_text("shares") /* in the root of the tree, unless it would be empty */
 #define KEYS_NEVER       UINT64_MAX
 
 /* The outcome of a command, which is kept for its retries. */
@@ -65,14 +69,16 @@ void keys_init(struct keys *keys, struct state *tree, struct state_table *blocks
 void keys_deinit(struct keys *keys);
 
 /* These two change the tree, which must not be in a transaction. keys_advance is called before each entry, with the
- * replicated time since the entry before. keys_add copies the reply to a key that is not kept yet; `seed` is random. */
+ * replicated time since the entry before. keys_add copies the reply to a key that is not kept yet; `seed` is random;
+ * the key counts against the share of `sharer`, which is a user's owner, OWNER_ANONYMOUS, or 0 for none. */
 void keys_advance(struct keys *keys, const struct settings *settings, uint64_t passed_ms);
 void keys_add(struct keys *keys, const struct settings *settings, const uint8_t name[KEY_NAME_SIZE],
-              const struct kept *kept, uint64_t seed);
+              const struct kept *kept, uint64_t seed, uint64_t sharer);
 
 /* Returns whether the key is kept. Its reply is borrowed until the keys change. Completes the index first. */
 bool keys_find(struct keys *keys, const uint8_t name[KEY_NAME_SIZE], struct kept *kept);
 bool keys_full(const struct keys *keys, const struct settings *settings); /* A new key must be refused. */
+bool keys_share_is_full(const struct keys *keys, const struct settings *settings, uint64_t sharer); /* Likewise. */
 void keys_forget_old(struct keys *keys); /* Forgets a slice of the keys that have reached the minimum age. */
 /* Returns whether keys are due to be forgotten, which only another entry can do. */
 bool keys_overdue(const struct keys *keys, const struct settings *settings);

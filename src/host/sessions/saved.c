@@ -1,4 +1,4 @@
-/* Sessions and keys in a snapshot: a canonical msgpack map {clock_ms, key_head, keys, open, version}. */
+/* Sessions and keys in a snapshot: a canonical msgpack map {clock_ms, key_head, keys, open, shares, version}. */
 #include "host/sessions/internal.h"
 
 #include "base/format.h"
@@ -38,7 +38,7 @@ static enum error_code corrupt(struct sessions *sessions, struct error *error)
     return error_set(error, ERROR_CORRUPT, "the sessions are not readable: their bytes are damaged");
 }
 
-/* Reads the root, which then has only the two tables. */
+/* Reads the root, which then has only its tables. */
 static bool take_root(struct sessions *sessions)
 {
     struct state_table *root = state_root(sessions->tree);
@@ -46,8 +46,9 @@ static bool take_root(struct sessions *sessions)
     struct state_value head = state_get(root, state_key_text("key_head"));
     struct state_table *blocks = state_get_table(root, state_key_text("keys"));
     sessions->open = state_get_table(root, state_key_text("open"));
-    if (state_count(root) != 5 || clock.type != STATE_INTEGER || head.type != STATE_STRING || blocks == NULL ||
-        sessions->open == NULL || !keys_restored(&sessions->keys, head.string, blocks))
+    if (state_count(root) != 5u + (state_get_table(root, KEYS_SHARES) != NULL) || clock.type != STATE_INTEGER ||
+        head.type != STATE_STRING || blocks == NULL || sessions->open == NULL ||
+        !keys_restored(&sessions->keys, head.string, blocks))
         return false;
     sessions->clock_ms = (uint64_t)clock.integer;
     for (size_t i = 0; i < PASSING; i++) sessions_put(sessions, root, state_key_text(passing[i]), state_nil());

@@ -285,8 +285,12 @@ static void name_of(const struct raft_entry *entry, uint8_t name[KEY_NAME_SIZE])
     put_u64(name + 8, entry->sequence);
 }
 
+/* Of a user only the id counts, because a retry may come with renewed credentials. */
 static uint64_t command_hash(const struct raft_entry *entry)
 {
+    struct slice user, call = call_split(entry->payload.bytes, &user);
+    if (user.size > 0)
+        return hash_seeded(call.data, call.size, entry->provenance.request_hash ^ access_user_owner(user));
     return hash_seeded(entry->payload.bytes.data, entry->payload.bytes.size, entry->provenance.request_hash);
 }
 
@@ -319,6 +323,14 @@ static bool replay(const struct raft_entry *entry, const struct kept *kept, enum
     return false;
 }
 
+/* Returns the owner against whose share a new key counts, or 0 if it counts against none. */
+static uint64_t sharer_of(const struct raft_entry *entry)
+{
+    struct slice user;
+    call_split(entry->payload.bytes, &user);
+    return entry->provenance.owner == OWNER_ANONYMOUS ? OWNER_ANONYMOUS : access_user_owner(user);
+}
+
 static bool admit_keyed(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
                         enum error_code *code, struct buffer *reply)
 {
@@ -326,6 +338,10 @@ static bool admit_keyed(struct sessions *sessions, const struct settings *settin
     struct kept kept;
     name_of(entry, name);
     if (keys_find(&sessions->keys, name, &kept)) return replay(entry, &kept, code, reply);
+    if (keys_share_is_full(&sessions->keys, settings, sharer_of(entry)))
+        return refuse(code, reply, ERROR_OVERLOADED,
+                      "this client's recent idempotency keys fill its share of idempotency_bytes_max: the command was "
+                      "not done. Send fewer commands");
     if (!keys_full(&sessions->keys, settings)) return true;
     return refuse(code, reply, ERROR_OVERLOADED,
                   "the idempotency keys of the last %" PRIu64 " s fill idempotency_bytes_max, %" PRIu64
@@ -403,7 +419,7 @@ void sessions_keep(struct sessions *sessions, const struct settings *settings, c
     if (keyed) {
         uint8_t name[KEY_NAME_SIZE];
         name_of(entry, name);
-        keys_add(&sessions->keys, settings, name, &kept, entry->seed);
+        keys_add(&sessions->keys, settings, name, &kept, entry->seed, sharer_of(entry));
         return;
     }
     struct buffer bytes = {0};

@@ -27,7 +27,7 @@
  * clients do not evict each other for ever. The new command or session is then refused (OVERLOADED).
  *
  * The replicated part is a state tree {keys = {position -> block}, open = {id -> {active, floor, owner, rank,
- * replies}}}, with an incremental hash and canonical bytes. The list of sessions beside it is rebuilt from it.
+ * replies}}, shares}, with an incremental hash and canonical bytes. The list of sessions beside it is rebuilt from it.
  */
 #ifndef MOONCLAVE_HOST_SESSIONS_SESSIONS_H
 #define MOONCLAVE_HOST_SESSIONS_SESSIONS_H

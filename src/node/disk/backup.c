@@ -1,10 +1,15 @@
 /*
  * Backups for clients. The host takes a snapshot; its file is pinned, and the snapshot thread reads it piece by
  * piece, whenever the client asks for the next one. What the client gets are a backup's bytes
- * (store/snapshot/backup.h). Commands and later snapshots do not wait for a backup.
+ * (store/snapshot/backup.h). Commands and later snapshots do not wait for a backup. If the app has SQL tables, the host
+ * has frozen their file at the same index, and its bytes follow.
  *
  * The history (retention.h) is read in the same way: the base's bytes, then the encoded entries up to the last one
  * applied. It takes no snapshot and pins nothing, so a slow client cannot make the log grow.
+ *
+ * An archiver (`moonclave backup --follow`) reads committed entries, one piece for each request, and tells all nodes
+ * how far it has come. While it makes progress they keep the entries that it still needs, if their disks have the
+ * space.
  */
 #include "node/internal.h"
 
@@ -17,6 +22,8 @@
 
 #define BACKUPS_MAX 2                   /* open at once; each pins a snapshot */
 #define PIECE_BYTES (4 * BACKUP_BLOCK)  /* of one read */
+#define LOG_BYTES   (1u << 20)          /* of one read for an archive */
+#define HOLD_MS     60000               /* how long entries are kept for an archiver that has stopped */
 #define IDLE_MS     60000               /* a backup that is not read for this long may be closed for another */
 #define OWN_TOKEN   (UINT64_C(1) << 62) /* marks reads for backups; the host uses bit 63, the core neither */
 
@@ -29,12 +36,15 @@ struct backup {
     void *context;
     struct pending_list pending;
     enum stage stage;
-    bool pinned, history;
+    bool pinned, history, log;
     raft_index index;
     raft_index entry, last; /* of a history: the entries still to be read; entry 0: the base is not known yet */
     uint64_t token;         /* of the read under way */
     uint64_t idle_since_ms;
     struct backup_writer writer;
+    uint64_t copy; /* of the SQL tables, while the host keeps it for this backup; 0: none */
+    struct backup_writer tables;
+    struct buffer tables_head;
     struct buffer bytes; /* not yet sent to the client; begins with the head */
 };
 
@@ -42,6 +52,8 @@ static void set_stage(struct backup *backup, enum stage stage)
 {
     backup->stage = stage;
     backup->idle_since_ms = net_turn_ms(backup->node->net);
+    if (backup->copy != 0) host_tables_hold(backup->node->host, backup->copy, stage < DONE ? 0 : -1);
+    if (stage >= DONE) backup->copy = 0;
     if (stage < DONE || !backup->pinned) return;
     snapshot_thread_unpin(backup->node->snapshot_thread, backup->index);
     backup->pinned = false;
@@ -53,7 +65,7 @@ static bool can_open_another(struct node *node)
     size_t count = 0;
     for (struct backup *at = LIST_FIRST(&node->backups); at != NULL; at = LIST_NEXT(at, link)) {
         if (at->stage == READY && now_ms - at->idle_since_ms > IDLE_MS) set_stage(at, FAILED);
-        count += at->stage < DONE;
+        count += at->stage < DONE && !at->log;
     }
     return count < BACKUPS_MAX;
 }
@@ -84,7 +96,7 @@ struct backup *backup_begin(void *owner, const struct request *options, backup_a
     struct buffer body = {0};
     mp_write_array(&body, 2);
     mp_write_text(&body, "backup");
-    mp_write_map(&body, 0);
+    mp_write_raw(&body, options->body.size > 0 ? options->body : slice_text("\x80"));
     struct request request = {.kind = REQUEST_ADMIN,
                               .consistency = options->consistency,
                               .timeout_ms = options->timeout_ms,
@@ -101,6 +113,7 @@ void backup_end(struct backup *backup)
     LIST_REMOVE(backup, link);
     set_stage(backup, DONE);
     buffer_deinit(&backup->bytes);
+    buffer_deinit(&backup->tables_head);
     memory_free(backup);
 }
 
@@ -144,8 +157,14 @@ static void snapshot_taken(const struct pending *pending, const struct reply *re
     backup->pinned = true;
     snapshot_thread_pin(backup->node->snapshot_thread, backup->index);
     backup_write_begin(&backup->writer, &head, &backup->bytes);
+    struct backup_head tables = head;
+    if (read_number(reply->body, "tables_copy", &backup->copy) &&
+        read_number(reply->body, "tables_size", &tables.meta.size)) {
+        host_tables_hold(backup->node->host, backup->copy, +1);
+        backup_write_begin(&backup->tables, &tables, &backup->tables_head);
+    }
     struct mp_map map = mp_map_begin(&body);
-    mp_put_u64(&map, "bytes", backup_file_size(&head));
+    mp_put_u64(&map, "bytes", backup_file_size(&head) + (backup->copy != 0 ? backup_file_size(&tables) : 0));
     mp_put_hex(&map, "checksum", head.checksum);
     mp_put_u64(&map, "index", backup->index);
     set_stage(backup, READY);
@@ -180,6 +199,12 @@ void backup_next(struct backup *backup)
         answer_bytes(backup, FAILED, ERROR_UNAVAILABLE, "this backup has failed: open another one");
     else if (backup->history && backup->writer.offset == backup->writer.size)
         snapshot_thread_read_log(node->snapshot_thread, begin_read(backup), backup->entry, backup->last, PIECE_BYTES);
+    else if (backup->writer.offset == backup->writer.size)
+        tables_thread_submit(node, &(struct tables_job){.kind = TABLES_READ,
+                                                        .token = begin_read(backup),
+                                                        .copy = backup->copy,
+                                                        .offset = backup->tables.offset,
+                                                        .size = PIECE_BYTES});
     else
         snapshot_thread_submit(node->snapshot_thread, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ,
                                                                                   .token = begin_read(backup),
@@ -213,6 +238,31 @@ static void open_history(struct backup *backup, struct slice meta)
     buffer_deinit(&body);
 }
 
+struct backup *backup_log(void *owner, raft_index first, backup_answer *answer, void *context)
+{
+    struct node *node = owner;
+    struct backup *backup = memory_zero(1, sizeof *backup);
+    raft_index last = host_committed(node->host);
+    *backup = (struct backup){.node = node, .answer = answer, .context = context, .log = true};
+    LIST_INSERT_HEAD(&node->backups, backup, link);
+    if (first > last)
+        answer_bytes(backup, DONE, ERROR_OK, NULL);
+    else
+        snapshot_thread_read_log(node->snapshot_thread, begin_read(backup), first, last, LOG_BYTES);
+    return backup;
+}
+
+void backup_archived(void *owner, raft_index index, uint64_t age_ms)
+{
+    struct node *node = owner;
+    if (index != node->archive.index || index >= host_committed(node->host))
+        snapshot_thread_hold(node->snapshot_thread, index, HOLD_MS);
+    node->archive.index = index;
+    if (age_ms == UINT64_MAX) return;
+    node->archive.age_ms = age_ms;
+    node->archive.noted_ms = uv_now(&node->loop) - node->started_ms;
+}
+
 static void history_read(struct backup *backup, const struct host_snapshot_report *report)
 {
     struct backup_writer *base = &backup->writer;
@@ -244,13 +294,38 @@ bool backups_own(uint64_t token)
     return token >> 62 == 1;
 }
 
-/* Reads of a backup that was ended meanwhile are ignored. */
-void backups_read(struct node *node, const struct host_snapshot_report *report)
+/* Returns null for a read of a backup that was ended meanwhile. */
+static struct backup *reader_of(struct node *node, uint64_t token)
 {
     struct backup *backup = LIST_FIRST(&node->backups);
-    while (backup != NULL && (backup->stage != READING || backup->token != report->token))
-        backup = LIST_NEXT(backup, link);
+    while (backup != NULL && (backup->stage != READING || backup->token != token)) backup = LIST_NEXT(backup, link);
+    return backup;
+}
+
+void backups_read_tables(struct node *node, uint64_t token, const struct tables_report *report)
+{
+    struct backup *backup = reader_of(node, token);
+    if (report->error.code == ERROR_IO) node_fatal(node, &report->error);
     if (backup == NULL) return;
+    if (report->error.code != ERROR_OK) {
+        answer_bytes(backup, FAILED, report->error.code, report->error.text);
+        return;
+    }
+    if (backup->tables.offset == 0) buffer_append_slice(&backup->bytes, buffer_slice(&backup->tables_head));
+    backup_write(&backup->tables, buffer_slice(&report->bytes), &backup->bytes);
+    answer_bytes(backup, backup->tables.offset == backup->tables.size ? DONE : READY, ERROR_OK, NULL);
+}
+
+void backups_read(struct node *node, const struct host_snapshot_report *report)
+{
+    struct backup *backup = reader_of(node, report->token);
+    if (backup == NULL) return;
+    if (backup->log) {
+        buffer_append_slice(&backup->bytes, report->bytes.bytes);
+        answer_bytes(backup, DONE, report->code == ERROR_OK ? ERROR_OK : ERROR_NOT_FOUND,
+                     "this node's log no longer has that entry");
+        return;
+    }
     if (backup->history) {
         history_read(backup, report);
         return;
@@ -263,5 +338,6 @@ void backups_read(struct node *node, const struct host_snapshot_report *report)
         return;
     }
     backup_write(&backup->writer, report->bytes.bytes, &backup->bytes);
-    answer_bytes(backup, backup->writer.offset == backup->writer.size ? DONE : READY, ERROR_OK, NULL);
+    bool complete = backup->writer.offset == backup->writer.size && backup->copy == 0;
+    answer_bytes(backup, complete ? DONE : READY, ERROR_OK, NULL);
 }

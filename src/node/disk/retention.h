@@ -14,12 +14,13 @@ struct history {
     struct store_snapshots *snapshots;
     const char *folder;  /* null: no history is kept */
     raft_index released; /* Raft needs no entry up to here */
-    raft_index cut;      /* the store has no entry up to here */
+    raft_index cut;      /* the history has no entry up to here */
     uint64_t refusals;   /* the count at the last check */
-    bool has_space;
+    bool has_space;      /* for the history */
+    bool may_hold;       /* there is space for the entries that an archive lacks, also before the cut */
 };
 
-/* Updates `has_space`. `refusals` counts all writes that a full disk has refused. */
+/* Updates `has_space` and `may_hold`. `refusals` counts all writes that a full disk has refused. */
 void history_check_space(struct history *history, raft_index newest, uint64_t refusals, uint64_t free_bytes);
 void history_shorten(struct history *history); /* Gives up the entries that Raft has released, and their snapshots. */
 raft_index history_cut(struct history *history, raft_index released);    /* returns up to where to delete the log */

@@ -71,6 +71,8 @@ struct snapshot_thread {
     struct snapshot_thread_counters counters;
     raft_index pins[SNAPSHOT_PINS_MAX];
     size_t pin_count;
+    raft_index held_after;  /* an archive needs the later entries, */
+    uint64_t held_until_ns; /* until this time */
     bool unthrottled, stopping;
 };
 
@@ -237,6 +239,10 @@ static enum error_code choose_cut(struct snapshot_thread *thread, struct work *w
 {
     if (work->job.meta.index > thread->needed) thread->needed = work->job.meta.index;
     work->job.up_to = history_cut(&thread->history, work->job.up_to);
+    uv_mutex_lock(&thread->mutex);
+    bool holds = thread->history.may_hold && uv_hrtime() < thread->held_until_ns;
+    if (holds && thread->held_after < work->job.up_to) work->job.up_to = thread->held_after;
+    uv_mutex_unlock(&thread->mutex);
     return ERROR_OK;
 }
 
@@ -434,6 +440,7 @@ struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_th
     thread->history = (struct history){.snapshots = thread->snapshots,
                                        .folder = folder,
                                        .has_space = folder != NULL,
+                                       .may_hold = true,
                                        .released = store_durable(store)->base.index,
                                        .cut = store_base(store)};
     thread->free_bytes = UINT64_MAX;
@@ -538,6 +545,14 @@ void snapshot_thread_unpin(struct snapshot_thread *thread, raft_index index)
     while (at < thread->pin_count && thread->pins[at] != index) at++;
     assert(at < thread->pin_count);
     thread->pins[at] = thread->pins[--thread->pin_count];
+    uv_mutex_unlock(&thread->mutex);
+}
+
+void snapshot_thread_hold(struct snapshot_thread *thread, raft_index index, uint64_t for_ms)
+{
+    uv_mutex_lock(&thread->mutex);
+    thread->held_after = index;
+    thread->held_until_ns = uv_hrtime() + for_ms * 1000000;
     uv_mutex_unlock(&thread->mutex);
 }
 

@@ -53,6 +53,8 @@ void snapshot_thread_read_log(struct snapshot_thread *thread, uint64_t token, ra
 #define SNAPSHOT_PINS_MAX 4
 void snapshot_thread_pin(struct snapshot_thread *thread, raft_index index);
 void snapshot_thread_unpin(struct snapshot_thread *thread, raft_index index);
+/* Keeps the entries after this index for so long, or until the next call, unless disk space is short. */
+void snapshot_thread_hold(struct snapshot_thread *thread, raft_index index, uint64_t for_ms);
 
 /* Call log_thread_collect between the two: so the owner learns of a write before it learns of an install that was given
  * later. */

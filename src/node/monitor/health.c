@@ -155,9 +155,8 @@ static void add_waits(struct node *node, const struct host_load *load, uint64_t 
                           node->options->settings.slow_disk_ms);
     }
     if (load->apply_slow)
-        health_report_add(report, "slow_apply", report->id, false, false,
-                          "applies slowly: entries take %" PRIu64 " ms or longer",
-                          node->options->settings.slow_apply_ms);
+        health_report_add(report, "slow_apply", report->id, false, false, "applies slowly: %s%s took %" PRIu64 " ms",
+                          load->slowest[0] != 0 ? "the command " : "an entry", load->slowest, load->slowest_us / 1000);
     if (load->apply_pending > PENDING_ENTRIES)
         health_report_add(report, "apply_pending", report->id, false, true, "has %" PRIu64 " entries to apply",
                           load->apply_pending);
@@ -166,7 +165,25 @@ static void add_waits(struct node *node, const struct host_load *load, uint64_t 
                           "is receiving the leader's snapshot at index %" PRIu64, installing_index);
 }
 
-/* Reports servers whose address is not the configured one, and those that run twice. */
+static void add_tables(struct node *node, struct health_report *report)
+{
+    struct host_tables tables = host_tables(node->host);
+    if (tables.copy_bytes > 0)
+        health_report_add(report, "tables", report->id, true, false,
+                          "is fetching the SQL tables: %" PRIu64 " of %" PRIu64 " MiB", tables.copied_bytes >> 20,
+                          tables.copy_bytes >> 20);
+    else if (tables.lacking)
+        health_report_add(report, "tables", report->id, true, false,
+                          "lacks rows of the SQL tables, and waits for a member to send a copy. " TABLES_LOST_ADVICE);
+    else if (tables.full)
+        health_report_add(report, "tables", report->id, true, false,
+                          "has no disk space for the rows of the SQL tables: free some space");
+    else if (tables.delayed)
+        health_report_add(report, "tables", report->id, false, true,
+                          "is building an index, deleting many rows or has a slow disk: SELECTs wait meanwhile");
+}
+
+/* Reports servers whose address is not the configured one, those that run twice, and a node of another cluster. */
 static void add_addresses(struct node *node, struct health_report *report)
 {
     for (size_t i = 0; i < report->server_count; i++) {
@@ -181,6 +198,11 @@ static void add_addresses(struct node *node, struct health_report *report)
                               "runs twice: another process with this id, at %.60s, was refused", duplicate);
         snprintf(server->address, sizeof server->address, "%s", address);
     }
+    const char *foreign = host_foreign_address(node->host);
+    if (foreign != NULL)
+        health_report_add(report, "foreign", report->id, false, false,
+                          "is called by a node of another cluster, at %.60s: stop the cluster that you do not want",
+                          foreign);
 }
 
 /* Reports each limit that is near, with its name as the code. A node that is not ready may be replaying old
@@ -317,6 +339,7 @@ bool health_write(void *context, struct buffer *out)
         health_report_add(report, "dropped", report->id, false, false,
                           "may have lost the end of its log: if no leader is elected, start all voters");
     add_divergence(node, report);
+    add_tables(node, report);
     add_undone(node, report);
     add_waits(node, &load, status.installing_index, report);
     add_limits(node, report);

@@ -161,8 +161,7 @@ static void write_host(struct node *node, struct buffer *out)
     struct workers_report workers = workers_report(node->workers);
     const struct host_divergence *divergence = host_divergence(node->host);
     const struct row rows[] = {
-        {"ready", "1 if this node can serve requests",
-         server_app(node->server)->api_tried && !node->stopping && host_ready(node->host)},
+        {"ready", "1 if this node can serve requests", server_ready(node->server)},
         {"api_workers", "processes that serve api.lua", workers.serving},
         {"api_requests", "requests that wait for a handler of api.lua", workers.requests},
         {"api_worker_faults_total", "workers that stalled, crashed or did not start", workers.faults},
@@ -180,6 +179,9 @@ static void write_host(struct node *node, struct buffer *out)
         {"snapshot_bytes", "size of the newest snapshot", load.snapshot_bytes},
         {"snapshot_log_bytes", "size of the entries applied since the newest snapshot", load.log_bytes},
         {"snapshot_taking", "1 while a snapshot is being taken", load.snapshot_taking},
+        {"archive_index", "the last entry that `backup --follow` has archived; 0: none is known", node->archive.index},
+        {"archive_age_seconds", "age of the newest moment that the archive can restore; without one, the uptime",
+         (node->archive.age_ms + uv_now(&node->loop) - node->started_ms - node->archive.noted_ms) * 1000},
         {"proposals_total", "entries proposed here", host.proposals},
         {"proposal_batches_total", "batches of proposed entries", host.propose_steps},
         {"reads_total", "queries for which leadership was confirmed", host.reads},
@@ -354,6 +356,54 @@ static void write_timings(struct node *node, struct buffer *out)
     }
 }
 
+/* Appends a name of the app as a label's value. Bytes that the format does not allow become %XX, and so does '%'. */
+static void append_escaped(struct buffer *out, struct slice name)
+{
+    bool is_text = utf8_valid(name);
+    for (const uint8_t *at = name.data; at < name.data + name.size; at++) {
+        bool plain = *at >= ' ' && strchr("\"\\%", *at) == NULL && (*at < 0x80 || is_text);
+        buffer_append_format(out, plain ? "%c" : "%%%02X", *at);
+    }
+}
+
+/* Each family has one field of the rows in one list of stats_write. */
+static void write_app(struct node *node, struct buffer *out)
+{
+    static const struct {
+        const char *list, *field, *name, *help;
+    } families[] = {
+        {"calls", "calls", "app_calls_total", "calls of a command, query or route on this node"},
+        {"calls", "errors", "app_errors_total", "calls that failed; for a route, answers with a status from 500 on"},
+        {"calls", "refusals", "app_refusals_total", "calls that were refused; for a route, a status from 400 to 499"},
+        {"calls", "time_us", "app_seconds_total", "time of all calls"},
+        {"calls", "longest_us", "app_longest_seconds", "time of the longest call since the app was loaded"},
+        {"tables", "bytes", "app_table_bytes", "size of a table at the top of the state, with all that is in it"},
+        {"tables", "keys", "app_table_keys", "keys of a table at the top of the state"},
+    };
+    struct buffer stats = {0}, labels = {0};
+    stats_write(node, &stats);
+    for (size_t i = 0; i < sizeof families / sizeof *families; i++) {
+        struct mp_reader rows;
+        struct slice row, kind, name;
+        uint64_t value;
+        family(out, families[i].name, families[i].help);
+        for (uint32_t left = mp_get_array(buffer_slice(&stats), families[i].list, &rows); left > 0; left--) {
+            if (!mp_skip(&rows, &row) || !mp_get_string(row, "name", &name) ||
+                !mp_get_u64(row, families[i].field, &value))
+                break;
+            buffer_clear(&labels);
+            if (mp_get_string(row, "kind", &kind))
+                buffer_append_format(&labels, "kind=\"%.*s\",", (int)kind.size, kind.data);
+            buffer_append_text(&labels, "name=\"");
+            append_escaped(&labels, name);
+            buffer_append(&labels, "\"", sizeof "\"");
+            sample(out, families[i].name, "", (const char *)labels.data, value);
+        }
+    }
+    buffer_deinit(&stats);
+    buffer_deinit(&labels);
+}
+
 bool metrics_write(void *context, struct buffer *out)
 {
     struct node *node = context;
@@ -370,5 +420,6 @@ bool metrics_write(void *context, struct buffer *out)
     write_process(out);
     write_series(node, out);
     write_timings(node, out);
+    write_app(node, out);
     return true;
 }

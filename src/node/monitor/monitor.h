@@ -9,6 +9,7 @@ struct mp_map;
 /* For server_ports. Each appends its report: a msgpack map, or text for the metrics. */
 bool status_write(void *node, struct buffer *out);
 bool health_write(void *node, struct buffer *out); /* false: the cluster is unavailable */
+bool stats_write(void *node, struct buffer *out);
 bool metrics_write(void *node, struct buffer *out);
 
 struct limits node_limits(const struct node *node); /* Returns the use of every limit. */
@@ -20,7 +21,7 @@ uint64_t metrics_cpu_us(void); /* of all threads of this process */
 /* GET /v1/overview, the data of the node's web page. Free node->overview after the loop has closed its timers. */
 void overview_open(struct node *node);
 void overview_close(struct node *node);
-void overview_begin(void *node, struct web_connection *connection); /* the answer follows later */
+void overview_begin(void *node, uint64_t request_id); /* the answer follows later */
 /* Frames from another node. Only a leader answers a request, and only the leader's reply is used. */
 void overview_receive_request(struct node *node, const struct raft_id *from);
 void overview_receive_reply(struct node *node, const struct raft_id *from, struct slice view);

@@ -9,7 +9,6 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "protocol/wire/wire.h"
-#include "server/http/exchange.h"
 
 #include <string.h>
 
@@ -98,14 +97,13 @@ static void timed_out(uv_timer_t *timer)
     answer_all(timer->data, slice_of(&nil, 1));
 }
 
-void overview_begin(void *context, struct web_connection *connection)
+void overview_begin(void *context, uint64_t request_id)
 {
     struct node *node = context;
     struct overview *overview = node->overview;
     struct raft_status status = node_raft_status(node);
-    uint64_t number = web_wait(connection);
-    buffer_append(&overview->waiting, &number, sizeof number);
-    if (overview->waiting.size > sizeof number) return; /* the leader has been asked already */
+    buffer_append(&overview->waiting, &request_id, sizeof request_id);
+    if (overview->waiting.size > sizeof request_id) return; /* the leader has been asked already */
     bool follows = status.role != RAFT_LEADER && !raft_id_none(&status.leader);
     if (follows) (void)peers_send_frame(node, &status.leader, &(struct wire_frame){.type = WIRE_OVERVIEW_REQUEST});
     uv_timer_start(&overview->timeout, timed_out, follows ? TIMEOUT_MS : 0, 0);

@@ -4,6 +4,7 @@
 
 #include "base/memory.h"
 
+#include <stdio.h>
 #include <string.h>
 
 #define UNIDENTIFIED_MAX 16    /* connections without a hello */
@@ -12,9 +13,11 @@
 
 struct incoming {
     struct node *node;
-    struct net_stream *stream; /* null: closed, to be freed when reading ends */
-    struct identity from;      /* of its last accepted hello */
-    struct raft_id id;         /* from.id */
+    struct net_stream *stream;     /* null: closed, to be freed when reading ends */
+    struct identity from;          /* of its last accepted hello */
+    struct raft_id id;             /* from.id */
+    char address[ADDRESS_MAX + 1]; /* that it advertises */
+    char ip[ADDRESS_MAX + 1];      /* that it has connected from */
     bool accepted;
     struct frames frames;
     bool reading;
@@ -22,6 +25,13 @@ struct incoming {
     uint64_t busy_ms; /* since when every read has ended within data, or when that was last reported; 0: it has not */
     LIST_ENTRY(incoming) link;
 };
+
+static struct incoming *newest_from(const struct node *node, const struct raft_id *id)
+{
+    struct incoming *at = LIST_FIRST(&node->peers->incoming);
+    while (at != NULL && !(at->accepted && raft_id_equal(&at->id, id))) at = LIST_NEXT(at, link);
+    return at;
+}
 
 static void incoming_close(struct incoming *incoming)
 {
@@ -58,6 +68,20 @@ static void replace_older(struct incoming *incoming)
     }
 }
 
+/* Tells a node where the other nodes have connected from, unless they advertise just that. */
+static void write_seen(struct incoming *to)
+{
+    for (const struct incoming *at = LIST_FIRST(&to->node->peers->incoming); at != NULL; at = LIST_NEXT(at, link)) {
+        struct wire_frame frame = {.type = WIRE_SEEN};
+        char host[ADDRESS_MAX + 1];
+        if (at == to || at != newest_from(to->node, &at->id)) continue;
+        if (!raft_address_split(at->address, host, &(uint16_t){0}) || strcmp(host, at->ip) == 0) continue;
+        memcpy(frame.seen.address, at->address, sizeof at->address);
+        memcpy(frame.seen.ip, at->ip, sizeof at->ip);
+        wire_encode(&frame, net_stream_output(to->stream));
+    }
+}
+
 static bool hello_received(struct incoming *incoming, const struct hello *hello)
 {
     struct node *node = incoming->node;
@@ -77,13 +101,16 @@ static bool hello_received(struct incoming *incoming, const struct hello *hello)
     incoming->from = hello->identity;
     incoming->id = raft_id_of(hello->identity.id);
     incoming->accepted = true;
+    snprintf(incoming->address, sizeof incoming->address, "%s", hello->address);
     if (first) {
+        raft_address_split(net_stream_name(incoming->stream), incoming->ip, &(uint16_t){0});
         replace_older(incoming);
         buffer_append_text(net_stream_output(incoming->stream), WIRE_MAGIC);
     }
     /* Every hello is answered: it may ask whether this node is still there. */
     peers_write_hello(node, net_stream_output(incoming->stream));
-    peers_retry_now(node, hello);
+    write_seen(incoming);
+    peers_retry_now(node, hello, incoming->ip);
     return true;
 }
 
@@ -213,20 +240,17 @@ void peers_incoming(struct node *node, struct net_stream *stream)
     received(incoming);
 }
 
-bool incoming_from(const struct node *node, const struct raft_id *id)
+const char *incoming_from(const struct node *node, const struct raft_id *id)
 {
-    for (const struct incoming *at = LIST_FIRST(&node->peers->incoming); at != NULL; at = LIST_NEXT(at, link)) {
-        if (at->accepted && strcmp(at->from.id, id->text) == 0) return true;
-    }
-    return false;
+    const struct incoming *incoming = newest_from(node, id);
+    return incoming != NULL ? incoming->ip : NULL;
 }
 
 bool incoming_send(struct node *node, const struct raft_id *id, const struct wire_frame *frame)
 {
-    struct incoming *at = LIST_FIRST(&node->peers->incoming);
-    while (at != NULL && !(at->accepted && raft_id_equal(&at->id, id))) at = LIST_NEXT(at, link);
-    if (at == NULL || net_stream_queued(at->stream) > URGENT_BYTES_MAX) return false;
-    wire_encode(frame, net_stream_output(at->stream));
+    struct incoming *incoming = newest_from(node, id);
+    if (incoming == NULL || net_stream_queued(incoming->stream) > URGENT_BYTES_MAX) return false;
+    wire_encode(frame, net_stream_output(incoming->stream));
     return true;
 }
 

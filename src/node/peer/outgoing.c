@@ -1,7 +1,7 @@
 /*
  * The other nodes. Each pair of nodes has two connections: each node sends its messages on the one it opened;
- * only hellos and urgent messages go the other way. So losing it means one thing: messages to that node may be lost.
- * An urgent message is small, and Raft soon sends a newer one.
+ * only hellos, SEEN frames and urgent messages go the other way. So losing it means one thing: messages to that node
+ * may be lost. An urgent message is small, and Raft soon sends a newer one.
  *
  * A connection begins with WIRE_MAGIC and a HELLO from the node that opened it, answered with the same or with
  * HELLO_REFUSED. Nothing else is sent before the answer is accepted: Raft sends again. incoming.c has the other
@@ -131,13 +131,15 @@ void peers_write_hello(struct node *node, struct buffer *out)
     wire_encode(&frame, out);
 }
 
-void peers_retry_now(struct node *node, const struct hello *hello)
+void peers_retry_now(struct node *node, const struct hello *hello, const char *ip)
 {
     struct peers *peers = node->peers;
     for (size_t i = 0; i < peers->count; i++) {
         struct outgoing *peer = peers->outgoing[i];
         bool is = strcmp(peer->id.text, hello->identity.id) == 0 || strcmp(peer->address, hello->address) == 0;
-        if (is && peer->connection != NULL) net_peer_retry_now(peer->connection);
+        if (!is || peer->connection == NULL) continue;
+        net_peer_retry_now(peer->connection);
+        net_peer_seen(peer->connection, ip);
     }
 }
 
@@ -270,6 +272,18 @@ static void refused(struct outgoing *peer, const struct wire_frame *frame)
     host_refused(peer->node->host, &peer->id, code, reason.text);
 }
 
+/* What this node has seen itself counts more than what another node reports. */
+static void seen_received(struct node *node, const struct wire_frame *frame)
+{
+    for (size_t i = 0; i < node->peers->count; i++) {
+        struct outgoing *peer = node->peers->outgoing[i];
+        if (peer->connection == NULL || peer->ready || strcmp(peer->address, frame->seen.address) != 0) continue;
+        if (incoming_from(node, &peer->id) != NULL) continue;
+        net_peer_retry_now(peer->connection);
+        net_peer_seen(peer->connection, frame->seen.ip);
+    }
+}
+
 static bool frame_received(void *context, const struct wire_frame *frame, struct error *error)
 {
     struct outgoing *peer = context;
@@ -278,6 +292,8 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
         hello_received(context, &frame->hello);
     else if (frame->type == WIRE_HELLO_REFUSED)
         refused(context, frame);
+    else if (frame->type == WIRE_SEEN && peer->ready)
+        seen_received(peer->node, frame);
     else
         drop_connection(context, LOG_LEVEL_WARN, "it sent a message on a connection that only this node may use");
     return true;
@@ -338,6 +354,8 @@ static struct outgoing *outgoing_new(struct node *node, const struct host_peer *
     snprintf(peer->address, sizeof peer->address, "%s", wanted->address);
     uint64_t seed = hash_seeded(wanted->address, strlen(wanted->address), net_now_us());
     peer->connection = net_peer_new(node->net, host, port, seed, &peer_events, peer);
+    const char *ip = incoming_from(node, &peer->id);
+    if (ip != NULL) net_peer_seen(peer->connection, ip);
     return peer;
 }
 

@@ -48,9 +48,11 @@ struct peers {
 };
 
 void peers_write_hello(struct node *node, struct buffer *out);
-void peers_retry_now(struct node *node, const struct hello *hello); /* its sender is up, so skip the backoff */
+/* The hello has arrived from `ip`. So its sender is up, and probably there. */
+void peers_retry_now(struct node *node, const struct hello *hello, const char *ip);
 
-bool incoming_from(const struct node *node, const struct raft_id *id); /* has that node a connection to this one? */
+/* Returns the IP address of the newest connection that node `id` has opened to this one, or null if there is none. */
+const char *incoming_from(const struct node *node, const struct raft_id *id);
 /* Sends a frame on the connection that node `id` has opened. False: there is none, or that node does not read it. */
 bool incoming_send(struct node *node, const struct raft_id *id, const struct wire_frame *frame);
 /* Passes a Raft message to the host. False: the frame is none, or is not from that node to this one. */

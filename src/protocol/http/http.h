@@ -55,10 +55,8 @@ void http_write_response(struct buffer *out, const struct http_response *respons
 /* Appends only the head of such a response, whose encoded body has `body_bytes`. Returns whether the body follows. */
 bool http_write_head(struct buffer *out, const struct http_response *response, size_t body_bytes, bool keep_alive,
                      bool head_only);
-/* Appends the headers that let a page of another origin read an answer (Fetch standard, CORS protocol). Null: none. */
-void http_write_origin(struct buffer *out, const char *origin);
-/* Appends a response with the body {"error": {"code", "message"}}. */
-void http_write_error(struct buffer *out, enum error_code code, int status, const char *message, bool keep_alive,
-                      bool head_only);
+/* Appends a response with the body {"error": {"code", "message"}}. `cors` is as in http_response. */
+void http_write_error(struct buffer *out, enum error_code code, int status, const char *message, const char *cors,
+                      bool keep_alive, bool head_only);
 
 #endif

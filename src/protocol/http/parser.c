@@ -1,6 +1,6 @@
 /*
- * HTTP/1.1 requests out of bytes. http-parser finds where things begin and end; this file decides what is
- * acceptable, and holds one request at a time.
+ * HTTP/1.1 requests out of bytes. llhttp, or its predecessor http-parser, finds where things begin and end; this file
+ * decides what is acceptable, and holds one request at a time. No other file knows which library is used.
  *
  * The texts of the head are in one buffer, the body in another; both are reused for the next request of the
  * connection. The parser is paused after each complete message, so pipelined bytes stay with the caller until the
@@ -18,17 +18,30 @@
 #include "base/memory.h"
 #include "base/types/limits.h"
 
-#include <http_parser.h>
 #include <string.h>
 #include <zlib.h>
 
-#define HEADERS_MAX        100
-#define HEADER_COST        4                 /* ": " and the line end */
-#define BODY_RESERVE_MAX   (256 * 1024)      /* the most memory that a Content-Length can reserve */
-#define KEEP_BYTES_MAX     (16 * 1024)       /* larger buffers are not kept for the next request */
-#define RAW_HEAD_BYTES_MAX (4 * 1024 * 1024) /* http-parser's own limit, which counts white space too */
-#define GZIP_PIECE         (64 * 1024)
-#define GZIP_WINDOW        (MAX_WBITS + 16) /* accepts only the header and checksum of gzip */
+#ifdef MOONCLAVE_LLHTTP /* This file uses the names of http-parser for what both libraries have. */
+#include <llhttp.h>
+typedef llhttp_t http_parser;
+typedef llhttp_settings_t http_parser_settings;
+#define http_parser_init(parser, type) llhttp_init(parser, type, &callbacks)
+#define http_method_str                llhttp_method_name
+#define http_should_keep_alive         llhttp_should_keep_alive
+#define F_CONTENTLENGTH                F_CONTENT_LENGTH
+#define PARSER_PAUSE(parser)           HPE_PAUSED /* llhttp_pause has no effect in a callback */
+#else
+#include <http_parser.h>
+#define PARSER_PAUSE(parser) (http_parser_pause(parser, 1), 0)
+#endif
+
+#define HEADERS_MAX      100
+#define HEADER_COST      4                 /* ": " and the line end */
+#define BODY_RESERVE_MAX (256 * 1024)      /* the most memory that a Content-Length can reserve */
+#define KEEP_BYTES_MAX   (16 * 1024)       /* larger buffers are not kept for the next request */
+#define GAP_BYTES_MAX    (4 * 1024 * 1024) /* of a request, in a row, that are not body; white space counts too */
+#define GZIP_PIECE       (64 * 1024)
+#define GZIP_WINDOW      (MAX_WBITS + 16) /* accepts only the header and checksum of gzip */
 
 /* Offsets into the head, which still moves while it grows. */
 struct span {
@@ -54,6 +67,8 @@ struct http_connection {
     struct http_header headers[HEADERS_MAX];
     struct buffer body;
     size_t announced; /* its Content-Length; 0: none */
+    size_t gap;       /* the bytes since the request began, or since its last byte of body, up to `mark` */
+    const char *mark; /* in the bytes that are being fed */
     struct http_request request;
 };
 
@@ -88,7 +103,7 @@ static const char *fill_headers(struct http_connection *connection)
         struct http_header *header = &connection->headers[i];
         header->name = slice_of(head + span->name_at, span->value_at - span->name_at);
         header->value = slice_of(head + span->value_at, span->end - span->value_at);
-        /* http-parser skips spaces before a value, not after it. */
+        /* The library skips spaces before a value, not after it. */
         while (header->value.size > 0 && strchr(" \t", header->value.data[header->value.size - 1]) != NULL)
             header->value.size--;
         if (!http_header_is_valid(header)) return "a header's name or value has characters that are not allowed";
@@ -144,7 +159,7 @@ static const char *check_head(struct http_connection *connection)
     return NULL;
 }
 
-/* ---- what http-parser reports ---- */
+/* ---- what the library reports ---- */
 
 #define STOP (-1) /* 1 would not do: from on_head it means that the request has no body */
 
@@ -172,6 +187,17 @@ static int append_to_head(struct http_connection *connection, const char *at, si
     return 0;
 }
 
+/* Limits what the library reads without reporting it: white space, the extensions of chunks, and trailers. */
+static int count_gap(struct http_connection *connection, const char *end)
+{
+    connection->gap += (size_t)(end - connection->mark);
+    if (connection->gap <= GAP_BYTES_MAX) return 0;
+    connection->status = 431;
+    error_set(&connection->failure, ERROR_TOO_LARGE,
+              "the request's head, its trailers or a line of a chunk has more than %d bytes", GAP_BYTES_MAX);
+    return STOP;
+}
+
 static int on_begin(http_parser *parser)
 {
     ((struct http_connection *)parser->data)->progress = PROGRESS_HEAD;
@@ -186,7 +212,7 @@ static int on_target(http_parser *parser, const char *at, size_t size)
     return 0;
 }
 
-/* After the body, names and values are trailers: http-parser checks their form, and they are dropped. */
+/* After the body, names and values are trailers: the library checks their form, and they are dropped. */
 static int on_name(http_parser *parser, const char *at, size_t size)
 {
     struct http_connection *connection = parser->data;
@@ -227,8 +253,7 @@ static int on_head(http_parser *parser)
     if (!wrong) wrong = check_head(connection);
     if (wrong) return refuse(connection, wrong);
     parser->upgrade = 0; /* an offer to switch protocols is declined by answering as usual */
-    const char *method = http_method_str((enum http_method)parser->method);
-    connection->request.method = slice_text(method);
+    connection->request.method = slice_text(http_method_str(parser->method));
     connection->head_only = parser->method == HTTP_HEAD;
     connection->progress = PROGRESS_BODY;
     bool has_length = parser->flags & F_CONTENTLENGTH;
@@ -250,6 +275,9 @@ static int on_body(http_parser *parser, const char *at, size_t size)
 {
     struct http_connection *connection = parser->data;
     connection->expects_continue = false;
+    if (count_gap(connection, at)) return STOP;
+    connection->gap = 0;
+    connection->mark = at + size;
     if (size > connection->limits.body_bytes_max - connection->body.size) return body_too_large(connection);
     buffer_append(&connection->body, at, size);
     return 0;
@@ -303,9 +331,52 @@ static int on_complete(http_parser *parser)
     connection->request.body = buffer_slice(&connection->body);
     connection->keep_alive = http_should_keep_alive(parser);
     connection->progress = PROGRESS_DONE;
-    http_parser_pause(parser, 1);
-    return 0;
+    return PARSER_PAUSE(parser);
 }
+
+/* ---- running the library ---- */
+
+static const http_parser_settings callbacks = {
+    .on_message_begin = on_begin,
+    .on_url = on_target,
+    .on_header_field = on_name,
+    .on_header_value = on_value,
+    .on_headers_complete = on_head,
+    .on_chunk_header = on_chunk,
+    .on_body = on_body,
+    .on_message_complete = on_complete,
+};
+
+/* `execute` parses up to the end of a request, sets *consumed, and returns the library's last error as a text, or null.
+ * The pause after a request counts as an error. */
+#ifdef MOONCLAVE_LLHTTP
+/* curl sends UTF-8 in a target as it is, and llhttp has no setting that accepts it. So before the first header, llhttp
+ * is given "<" for each byte above 127: it accepts that in a path or a query, and nowhere else up to there. */
+static const char *execute(struct http_connection *connection, const char *bytes, size_t size, size_t *consumed)
+{
+    for (size_t at = 0, end = 0; at < size; *consumed = at = end) {
+        if (connection->span_count > 0 || connection->progress == PROGRESS_BODY) end = size;
+        while (end < size && (uint8_t)bytes[end] < 128 && bytes[end++] != '\n') continue;
+        bool replaced = end == at;
+        const char *piece = replaced ? "<" : bytes + at;
+        if (replaced) end++;
+        if (llhttp_execute(&connection->parser, piece, end - at) != HPE_OK) {
+            if (!replaced) *consumed = (size_t)(llhttp_get_error_pos(&connection->parser) - bytes);
+            return llhttp_get_error_reason(&connection->parser);
+        }
+        if (replaced) connection->head.data[connection->head.size - 1] = (uint8_t)bytes[at];
+    }
+    return NULL;
+}
+#else
+static const char *execute(struct http_connection *connection, const char *bytes, size_t size, size_t *consumed)
+{
+    http_parser_set_max_header_size(2 * GAP_BYTES_MAX); /* count_gap refuses first */
+    *consumed = http_parser_execute(&connection->parser, &callbacks, bytes, size);
+    enum http_errno number = HTTP_PARSER_ERRNO(&connection->parser);
+    return number == HPE_OK ? NULL : http_errno_description(number);
+}
+#endif
 
 /* ---- requests of a connection ---- */
 
@@ -313,9 +384,7 @@ struct http_connection *http_connection_new(const struct http_parser_limits *lim
 {
     struct http_connection *connection = memory_zero(1, sizeof *connection);
     connection->limits = *limits;
-    http_parser_set_max_header_size(RAW_HEAD_BYTES_MAX);
-    http_parser_init(&connection->parser, HTTP_REQUEST);
-    connection->parser.data = connection;
+    connection->progress = PROGRESS_DONE; /* so the first feed begins a request */
     return connection;
 }
 
@@ -341,7 +410,9 @@ void http_release_request(struct http_connection *connection)
 
 static void begin_request(struct http_connection *connection)
 {
-    http_parser_pause(&connection->parser, 0);
+    http_parser_init(&connection->parser, HTTP_REQUEST);
+    connection->parser.data = connection;
+    connection->gap = 0;
     connection->progress = PROGRESS_NONE;
     connection->in_value = false;
     connection->gzipped = false;
@@ -349,31 +420,6 @@ static void begin_request(struct http_connection *connection)
     connection->span_count = 0;
     http_release_request(connection);
 }
-
-/* Returns the error of the callback that stopped the parser, or sets the parser's own. */
-static enum error_code parse_failure(struct http_connection *connection)
-{
-    if (connection->failure.code) return connection->failure.code;
-    enum http_errno number = HTTP_PARSER_ERRNO(&connection->parser);
-    if (number == HPE_HEADER_OVERFLOW) {
-        connection->status = connection->progress == PROGRESS_BODY ? 0 : 431;
-        return error_set(&connection->failure, ERROR_TOO_LARGE,
-                         "the request's head, or one line of a chunk, has more than %d bytes", RAW_HEAD_BYTES_MAX);
-    }
-    return error_set(&connection->failure, ERROR_BAD_REQUEST, "not a valid HTTP request: %s",
-                     http_errno_description(number));
-}
-
-static const http_parser_settings callbacks = {
-    .on_message_begin = on_begin,
-    .on_url = on_target,
-    .on_header_field = on_name,
-    .on_header_value = on_value,
-    .on_headers_complete = on_head,
-    .on_chunk_header = on_chunk,
-    .on_body = on_body,
-    .on_message_complete = on_complete,
-};
 
 enum error_code http_feed(struct http_connection *connection, struct slice bytes, size_t *consumed,
                           const struct http_request **request, struct error *error)
@@ -383,12 +429,14 @@ enum error_code http_feed(struct http_connection *connection, struct slice bytes
     connection->expects_continue = false;
     if (connection->progress == PROGRESS_DONE) begin_request(connection);
     if (connection->failure.code == ERROR_OK && bytes.size > 0) {
-        *consumed = http_parser_execute(&connection->parser, &callbacks, (const char *)bytes.data, bytes.size);
-        if (connection->progress == PROGRESS_DONE) {
-            *request = &connection->request;
-            return ERROR_OK;
+        const char *text = connection->mark = (const char *)bytes.data;
+        const char *wrong = execute(connection, text, bytes.size, consumed);
+        if (connection->failure.code == ERROR_OK && count_gap(connection, text + *consumed) == 0) {
+            if (connection->progress == PROGRESS_DONE)
+                *request = &connection->request;
+            else if (wrong)
+                error_set(&connection->failure, ERROR_BAD_REQUEST, "not a valid HTTP request: %s", wrong);
         }
-        if (HTTP_PARSER_ERRNO(&connection->parser) != HPE_OK) parse_failure(connection);
     }
     if (connection->failure.code) connection->expects_continue = false;
     if (connection->failure.code && error) *error = connection->failure;

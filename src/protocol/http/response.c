@@ -7,36 +7,42 @@
 #include "base/msgpack/mp.h"
 #include "protocol/http/json.h"
 
-#include <http_parser.h>
 #include <string.h>
 
-void http_write_error(struct buffer *out, enum error_code code, int status, const char *message, bool keep_alive,
-                      bool head_only)
+void http_write_error(struct buffer *out, enum error_code code, int status, const char *message, const char *cors,
+                      bool keep_alive, bool head_only)
 {
     struct buffer value = {0};
     struct mp_map map = mp_map_begin(&value);
     reply_write_error(mp_put(&map, "error"), code, message);
     /* A 415 names the encodings that are accepted (RFC 9110, section 12.5.3) */
     const struct http_header accepted = {slice_text("accept-encoding"), slice_text("gzip")};
-    const struct http_response response = {
-        .status = status,
-        .headers = &accepted,
-        .header_count = status == 415,
-        .kind = HTTP_BODY_VALUE,
-        .body = buffer_slice(&value),
-    };
+    const struct http_response response = {status, &accepted, status == 415, HTTP_BODY_VALUE, buffer_slice(&value),
+                                           cors,   false};
     http_write_response(out, &response, keep_alive, head_only);
     buffer_deinit(&value);
 }
 
-/* A status that http-parser does not know is sent with an empty reason. */
+/* Other statuses are sent with an empty reason, which RFC 9112 allows (section 4). */
+static const char *const reasons[] = {
+    // clang-format off
+    [200] = "OK", "Created", "Accepted", [204] = "No Content", [206] = "Partial Content",
+    [301] = "Moved Permanently", "Found", "See Other", "Not Modified",
+    [307] = "Temporary Redirect", "Permanent Redirect",
+    [400] = "Bad Request", "Unauthorized", [403] = "Forbidden", "Not Found", "Method Not Allowed",
+    [408] = "Request Timeout", "Conflict", "Gone", [412] = "Precondition Failed", "Content Too Large",
+    [415] = "Unsupported Media Type", [429] = "Too Many Requests", [431] = "Request Header Fields Too Large",
+    [500] = "Internal Server Error", "Not Implemented", "Bad Gateway", "Service Unavailable", "Gateway Timeout",
+    [507] = "Insufficient Storage",
+    // clang-format on
+};
+
 static void write_status(struct buffer *out, int status)
 {
-    const char *reason = http_status_str((enum http_status)status);
     buffer_append_text(out, "HTTP/1.1 ");
     buffer_append_integer(out, status);
     buffer_append_byte(out, ' ');
-    if (strcmp(reason, "<unknown>") != 0) buffer_append_text(out, reason);
+    if ((size_t)status < sizeof reasons / sizeof *reasons && reasons[status]) buffer_append_text(out, reasons[status]);
     buffer_append_text(out, "\r\n");
 }
 
@@ -66,24 +72,23 @@ static bool is_framing_header(struct slice name)
            slice_is_word(name, "connection");
 }
 
-void http_write_origin(struct buffer *out, const char *origin)
-{
-    if (origin != NULL) buffer_append_format(out, "access-control-allow-origin: %s\r\nvary: origin\r\n", origin);
-}
-
 static void write_headers(struct buffer *out, const struct http_response *response)
 {
-    bool has_type = response->kind == HTTP_BODY_NONE;
+    bool has_type = response->kind == HTTP_BODY_NONE, adds_cors = response->cors != NULL;
+    bool is_private = response->is_private;
     for (size_t i = 0; i < response->header_count; i++) {
         const struct http_header *header = &response->headers[i];
         if (!http_header_is_valid(header) || is_framing_header(header->name)) continue;
         has_type = has_type || slice_is_word(header->name, "content-type");
+        adds_cors = adds_cors && !slice_is_word(header->name, "access-control-allow-origin"); /* two are not valid */
+        is_private = is_private && !slice_is_word(header->name, "cache-control");
         buffer_append_slice(out, header->name);
         buffer_append_text(out, ": ");
         buffer_append_slice(out, header->value);
         buffer_append_text(out, "\r\n");
     }
-    http_write_origin(out, response->origin);
+    if (adds_cors) buffer_append_text(out, response->cors);
+    if (is_private) buffer_append_text(out, "cache-control: private, no-cache\r\n");
     if (has_type) return;
     buffer_append_text(out, "content-type: ");
     buffer_append_text(out, response->kind == HTTP_BODY_VALUE ? "application/json" : type_of(response->body));
@@ -119,7 +124,7 @@ void http_write_response(struct buffer *out, const struct http_response *respons
     if (response->kind == HTTP_BODY_VALUE) {
         if (json_from_value(response->body, &json, &error)) {
             buffer_deinit(&json);
-            http_write_error(out, ERROR_INTERNAL, 500, error.text, keep_alive, head_only);
+            http_write_error(out, ERROR_INTERNAL, 500, error.text, response->cors, keep_alive, head_only);
             return;
         }
         body = buffer_slice(&json);

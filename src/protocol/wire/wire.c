@@ -106,6 +106,10 @@ static const struct field own_fields[][18] = {
     [WIRE_OVERVIEW_REPLY - WIRE_HELLO] = {
         {.name = "view", PLAIN(overview_reply.view)},
     },
+    [WIRE_SEEN - WIRE_HELLO] = {
+        {.name = "address", PLAIN(seen.address)},
+        {.name = "ip", PLAIN(seen.ip)},
+    },
 };
 /* clang-format on */
 

@@ -60,7 +60,8 @@ enum wire_protocol wire_protocol_of(uint8_t first);
     X(STATE_NOTE,        70, "state_note") \
     X(OVERVIEW_REQUEST,  71, "overview_request") \
     X(OVERVIEW_REPLY,    72, "overview_reply") \
-    X(CLOCK_REQUEST,     73, "clock_request")
+    X(CLOCK_REQUEST,     73, "clock_request") \
+    X(SEEN,              74, "seen")
 /* clang-format on */
 
 enum wire_type {
@@ -104,6 +105,11 @@ struct wire_frame {
         struct {
             struct slice view; /* one msgpack value, checked to be one */
         } overview_reply;
+        /* A third node that is connected to the sender (node/peer/README.md). */
+        struct {
+            char address[ADDRESS_MAX + 1]; /* that it advertises */
+            char ip[ADDRESS_MAX + 1];      /* that it has connected from */
+        } seen;
         struct raft_message message; /* the types of RAFT_MESSAGE_TABLE; decoding sets its type */
     };
 };

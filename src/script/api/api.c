@@ -37,9 +37,10 @@ static void leave(struct vm *vm)
 
 /* ---- exchanges ---- */
 
-/* Begins an exchange with a thread of the current app. */
-static struct exchange *exchange_add(struct api *api, uint64_t id, const struct route *route)
+/* Begins an exchange with a thread of this app. */
+static struct exchange *exchange_add(struct vm *vm, uint64_t id, const struct route *route)
 {
+    struct api *api = vm->api;
     struct exchange *exchange = api->free;
     if (exchange) {
         api->free = exchange->next_free;
@@ -51,16 +52,19 @@ static struct exchange *exchange_add(struct api *api, uint64_t id, const struct 
         api->slots[api->slot_count++] = exchange;
     }
     exchange->id = id;
-    exchange->vm = api->vm;
-    exchange->thread = vm_take_thread(api->vm);
+    exchange->vm = vm;
+    exchange->thread = vm_take_thread(vm);
     exchange->route = route;
-    api->vm->exchanges++;
+    exchange->retries.owner = OWNER_APP;
+    vm->exchanges++;
     return exchange;
 }
 
 /* Frees the exchange's slot, and returns a copy of the exchange. The caller disposes of its thread, and calls leave. */
 static struct exchange exchange_remove(struct api *api, struct exchange *exchange)
 {
+    blob_unref(exchange->user);
+    exchange->user = NULL;
     const struct exchange removed = *exchange;
     *exchange = (struct exchange){.slot = exchange->slot, .next_free = api->free};
     api->free = exchange;
@@ -77,6 +81,16 @@ uint64_t exchange_wait(struct api *api, bool relays)
     api->running->relays = relays;
     api->running->request_id = ++api->waits << SLOT_BITS | api->running->slot;
     return api->running->request_id;
+}
+
+void exchange_spawn(lua_State *L)
+{
+    struct api *api = vm_of(L)->api;
+    struct exchange *exchange = exchange_add(vm_of(L), 0, api->running->route);
+    lua_xmove(L, exchange->thread.L, 1);
+    exchange->relayed = true; /* no client waits for it */
+    exchange->request_id = ++api->waits << SLOT_BITS | exchange->slot;
+    api->ports.sleep(api->ports.context, exchange->request_id, 0);
 }
 
 /* ---- running a handler ---- */
@@ -97,24 +111,25 @@ static void finish(struct api *api, struct exchange *exchange)
     api->scratch = body;
 }
 
-/* Logs one line: "GET /kv/:key: api.lua:12: ... | stack traceback: | api.lua:12: in ...". The error is on top of the
- * exchange's thread. */
-static void log_failure(struct exchange *exchange, bool interrupted)
+/* Logs one line: "id ...: GET /kv/:key failed: api.lua:12: ... | stack traceback: | api.lua:12: in ...". The error is
+ * on top of the exchange's thread. */
+static void log_failure(struct exchange *exchange, bool interrupted, const char *log_id)
 {
     struct vm *vm = exchange->vm;
     lua_State *L = vm->L;
     const char *text = interrupted ? lua_pushfstring(L, VM_INTERRUPTED, (int)vm->api->ports.budget_ms)
                                    : vm_error_text(vm, exchange->thread.L);
+    const char *what = lua_pushfstring(L, "id %s: %s", log_id, exchange->route->pattern);
     luaL_traceback(L, exchange->thread.L, text, 0);
-    api_log_failure(L, exchange->route->pattern);
+    api_log_failure(L, what);
     lua_settop(L, 0);
 }
 
-static void respond_error(struct api *api, uint64_t id, enum error_code code, const char *message)
+static void respond_error(struct api *api, uint64_t id, enum error_code code, const char *log_id, const char *message)
 {
     struct buffer body = {0};
     struct mp_map map = mp_map_begin(&body);
-    reply_write_error(mp_put(&map, "error"), code, message);
+    reply_write_logged(mp_put(&map, "error"), code, log_id, message);
     const struct http_response response = {
         .status = error_http_status(code),
         .kind = HTTP_BODY_VALUE,
@@ -142,12 +157,14 @@ static void fail(struct api *api, struct exchange *exchange)
     struct buffer body = {0};
     struct http_response refusal;
     bool refused = !interrupted && refusal_read(exchange->vm, exchange->thread.L, &body, &refusal);
-    if (!refused) log_failure(exchange, interrupted);
+    char log_id[LOG_ID_SIZE];
+    log_new_id(log_id);
+    if (!refused) log_failure(exchange, interrupted, log_id);
     uint64_t id = abandon(api, exchange, interrupted);
     if (refused)
         api->ports.respond(api->ports.context, id, &refusal);
     else
-        respond_error(api, id, ERROR_INTERNAL, "the handler failed: the node's log says where and why");
+        respond_error(api, id, ERROR_INTERNAL, log_id, "the handler failed: find this id in the node's log");
     buffer_deinit(&body);
 }
 
@@ -251,19 +268,41 @@ void api_free(struct api *api)
     memory_free(api);
 }
 
+bool api_is_needed(struct slice bundle, struct slice names)
+{
+    struct slice found;
+    return bundle_file(bundle, "api.lua", &found) ||
+           (mp_map_get(names, "modules", &found) && mp_is_true(found, "needs_api"));
+}
+
 enum error_code api_load(struct api *api, struct slice bundle, struct slice config, struct slice names,
                          struct error *error)
 {
     assert(!api->running);
     struct vm *vm = NULL, *previous = api->vm;
-    struct slice unused;
-    if (bundle_file(bundle, "api.lua", &unused)) {
+    if (api_is_needed(bundle, names)) {
         vm = vm_new(api, bundle, config, names, error);
         if (!vm) return ERROR_SCRIPT;
     }
     api->vm = vm;
     if (previous) retire(previous);
     return ERROR_OK;
+}
+
+/* The commands of api.authenticate are the app's own, so they are not under the request's key. */
+static void begin(struct api *api, uint64_t id, const struct route *route, const struct http_request *request,
+                  const struct slice *params)
+{
+    struct exchange *exchange = exchange_add(api->vm, id, route);
+    struct error error = {.text = "the path or the query has a broken escape (%XX)"};
+    const struct access *access = request->access;
+    if (access != NULL && access->user.size > 0) exchange->user = blob_new(access->user.data, access->user.size);
+    exchange->is_head = slice_equal(request->method, slice_text("HEAD"));
+    if (request_push(exchange->thread.L, route, request, params) ||
+        (route != api->vm->authenticate.list && retries_init(&exchange->retries, request, &error)))
+        respond_error(api, abandon(api, exchange, false), ERROR_BAD_REQUEST, "", error.text);
+    else
+        run(api, exchange, 2);
 }
 
 bool api_serve(struct api *api, uint64_t id, const struct http_request *request, size_t literals, bool *path_known)
@@ -274,13 +313,15 @@ bool api_serve(struct api *api, uint64_t id, const struct http_request *request,
     *path_known = false;
     if (!vm) return false;
     const struct route *route = routes_match(&vm->routes, request->method, request->path, literals, params, path_known);
-    if (!route) return false;
-    struct exchange *exchange = exchange_add(api, id, route);
-    struct error error = {.text = "the path or the query has a broken escape (%XX)"};
-    if (request_push(exchange->thread.L, route, request, params) || retries_init(&exchange->retries, request, &error))
-        respond_error(api, abandon(api, exchange, false), ERROR_BAD_REQUEST, error.text);
-    else
-        run(api, exchange, 2);
+    if (route) begin(api, id, route, request, params);
+    return route != NULL;
+}
+
+bool api_authenticate(struct api *api, uint64_t id, const struct http_request *request)
+{
+    assert(!api->running);
+    if (!api->vm || api->vm->authenticate.count == 0) return false;
+    begin(api, id, api->vm->authenticate.list, request, NULL);
     return true;
 }
 
@@ -309,9 +350,8 @@ void api_lead(struct api *api, uint64_t term)
     size_t count = api->vm != NULL ? api->vm->tasks.count : 0;
     for (size_t i = 0; i < count; i++) api_cancel(api, UINT64_MAX - i);
     for (size_t i = 0; i < count && term != 0; i++) {
-        struct exchange *exchange = exchange_add(api, UINT64_MAX - i, &api->vm->tasks.list[i]);
+        struct exchange *exchange = exchange_add(api->vm, UINT64_MAX - i, &api->vm->tasks.list[i]);
         exchange->term = term;
-        exchange->retries.owner = OWNER_APP;
         lua_rawgeti(exchange->thread.L, LUA_REGISTRYINDEX, exchange->route->handler);
         lua_pushinteger(exchange->thread.L, (lua_Integer)term);
         run(api, exchange, 1);

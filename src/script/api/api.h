@@ -15,9 +15,13 @@
 #include "base/error.h"
 #include "base/log.h"
 #include "base/types/request.h"
+#include "base/types/stats.h"
 
 struct api;
 struct fsm;
+
+/* Work that takes long. It appends one msgpack value, and may run on any thread. */
+typedef void api_work(struct slice input, struct buffer *out);
 
 struct api_ports {
     void *context;
@@ -25,24 +29,29 @@ struct api_ports {
     void (*submit)(void *context, uint64_t request_id, const struct request *request);
     /* Delivers the one answer to an exchange that api_serve began. The response is borrowed for the call. */
     void (*respond)(void *context, uint64_t exchange, const struct http_response *response);
-    /* Appends the node's "status", "members" or "config" as one msgpack value. */
+    /* Appends the node's "status", "members" or "config" as one msgpack value. For "secret/NAME" it appends a string,
+     * or false if the node lacks that secret. If it appends nothing, api.lua gets a stand-in for the secret. */
     void (*get_report)(void *context, const char *what, struct buffer *out);
-    /* Converts JSON text to one msgpack value. Fails with BAD_REQUEST and the position. */
-    enum error_code (*json_decode)(struct slice json, struct buffer *out, struct error *error);
     void (*log)(void *context, enum log_level level, const char *text);
     size_t memory_max;  /* bytes of the Lua state */
     unsigned budget_ms; /* A handler is interrupted after this much processor time without a wait; 0: never. */
 
     /* The other ports may be null. */
 
-    /* Replaces submit and respond for `return cluster.relay(...)`: the host's reply answers the running exchange. */
+    /* Replaces submit and respond for `return cluster.relay(...)`: the host's reply answers the running exchange. A
+     * query is run live, and answers it with a stream. */
     void (*relay)(void *context, const struct request *request);
+    /* Appends to the running exchange's stream of events, and calls api_reply with the exchange's number when the text
+     * has been sent. */
+    void (*write)(void *context, uint64_t request_id, struct slice text);
     /* Calls api_reply with nil after this time. */
     void (*sleep)(void *context, uint64_t request_id, uint64_t ms);
     /* Reports which handler or task runs from now on. `name` is its route, or "task NAME". 0 and "" mean none. */
     void (*runs)(void *context, uint64_t exchange, const char *name);
     /* Starts an HTTP request (worker/http_client.h). If it returns OK, the answer comes through api_reply. */
     enum error_code (*fetch)(void *context, uint64_t request_id, struct slice options, struct error *error);
+    /* Copies the input, and runs the work on another thread. Its value comes through api_reply. */
+    void (*compute)(void *context, uint64_t request_id, api_work *work, struct slice input);
     /* Reports that the handler or task that waited for this request id was cancelled. */
     void (*forget)(void *context, uint64_t request_id);
     /* Reports `tasks` of the node's status, as one msgpack value. */
@@ -50,6 +59,7 @@ struct api_ports {
     /* Reports that a script was stopped by api_interrupt, or has run out of memory: "stalled | stack traceback: ...".
      * This port must not return, because the script may have left its data half changed. */
     void (*fault)(void *context, const char *text);
+    bool is_simulated; /* The time is virtual: get_report also knows "clock" (lua/moonclave/api/simulated.lua). */
 };
 
 struct api *api_new(const struct api_ports *ports); /* Copies the ports. */
@@ -57,6 +67,8 @@ struct api *api_new(const struct api_ports *ports); /* Copies the ports. */
 void api_free(struct api *api);
 size_t api_memory_used(const struct api *api); /* Returns the bytes that count against ports.memory_max. */
 
+/* Does the app have an api.lua, or a module with `api` or `access`? If not, it counts as "without api.lua" here. */
+bool api_is_needed(struct slice bundle, struct slice names);
 /* Loads api.lua from the bundle into a new Lua state, calls its start(config), and then calls stop() of the previous
  * app. Handlers finish in the state that they began in. An app without api.lua has no routes. `config` is one msgpack
  * value. `names` comes from fsm_names, and api.access may list only those names; if it is empty, they are not checked.
@@ -70,6 +82,8 @@ enum error_code api_load(struct api *api, struct slice bundle, struct slice conf
  * that a route for any path does not hide /metrics, which the node answers itself. */
 bool api_serve(struct api *api, uint64_t exchange, const struct http_request *request, size_t literals,
                bool *path_known);
+/* Runs api.authenticate like a handler. server/users.h describes its answer. Returns false if the app has none. */
+bool api_authenticate(struct api *api, uint64_t exchange, const struct http_request *request);
 /* Resumes the handler that waits for this request id. Does nothing if its exchange was cancelled. */
 void api_reply(struct api *api, uint64_t request_id, const struct reply *reply);
 /* Ends a handler without an answer, because its client has disconnected. */
@@ -99,16 +113,24 @@ void api_outline(const struct api *api, struct buffer *out);
 /* Copies the bytes from api_outline. Returns null if they are not valid. */
 struct outline *outline_new(struct slice bytes);
 void outline_free(struct outline *outline);
-/* Returns what api_serve would return, without running a handler. */
-bool outline_serves(const struct outline *outline, const struct http_request *request, size_t literals,
-                    bool *path_known);
-/* Returns the role that the app requires of a client that calls a command or query by its name, or UNSET. */
-enum role outline_access(const struct outline *outline, struct slice name);
+/* Finds the route that api_serve would run, and returns its stats, which the outline owns. Null: no route matches. */
+struct stats *outline_serves(const struct outline *outline, const struct http_request *request, size_t literals,
+                             bool *path_known);
+void outline_each_stats(const struct outline *outline, stats_visit *visit, void *context); /* Visits each route. */
+/* Returns the role that the app requires of a client that calls a command or query by its name, or UNSET. For a
+ * user it is above USER, unless api.access opens the name. */
+enum role outline_access(const struct outline *outline, struct slice name, bool is_user);
+/* Does api.require_key cover this command? */
+bool outline_requires_key(const struct outline *outline, struct slice name);
 /* Counts the names in api.access that need more than `role`. Unless `out` is null, appends them as {NAME: true}. */
 uint32_t outline_denied(const struct outline *outline, enum role role, struct buffer *out);
 enum role outline_access_max(const struct outline *outline); /* Returns the highest role in api.access, or UNSET. */
 bool outline_is_public(const struct outline *outline);       /* Do the handlers decide who may call them? */
+bool outline_authenticates(const struct outline *outline);   /* Does the app have api.authenticate? */
 bool outline_hears_events(const struct outline *outline);    /* Does the app have api.on_event? */
+struct slice outline_cors(const struct outline *outline);    /* Returns the map from api/cors.lua, or no bytes. */
+/* Returns what api/load.lua has reported, as one msgpack value: nil for an app without api.lua. */
+struct slice outline_report(const struct outline *outline);
 /* Appends the OpenAPI description of an app as one msgpack value. SCRIPT: nothing is appended. */
 enum error_code openapi_write(struct fsm *fsm, struct slice bundle, const struct outline *outline, struct buffer *out,
                               struct error *error);

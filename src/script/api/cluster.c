@@ -6,6 +6,8 @@
 #include "script/api/internal.h"
 
 #include "base/msgpack/mp.h"
+#include "script/library.h"
+#include "base/types/select.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
@@ -24,6 +26,7 @@ static const struct verb {
     {"propose", REQUEST_COMMAND, "timeout, key, session, sequence, term", false, false},
     {"relay", REQUEST_COMMAND, "timeout, key, session, sequence, term", true, false},
     {"query", REQUEST_QUERY, "consistency, timeout", false, false},
+    {"sql", REQUEST_QUERY, "consistency, timeout", false, false},
     {"admin", REQUEST_ADMIN, "timeout", false, false},
     {"propose", REQUEST_COMMAND, "timeout, session, sequence", false, true},
 };
@@ -149,9 +152,14 @@ static int failed(lua_State *L, bool relays)
     return 2;
 }
 
-/* Writes [name, arguments], from the stack indexes 1 and 2, to the scratch buffer, and returns that. */
-static struct buffer *write_call(lua_State *L)
+/* Writes [name, arguments], from the stack indexes 1 and 2, to the scratch buffer, and returns that. A call of the app
+ * also gets the user of the running handler. Handlers often pass on a name that a client has chosen, so only
+ * cluster.sql may name the query for ad hoc statements. */
+static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
 {
+    if (slice_equal(value_text(L, 1), slice_text(SELECT_NAME)) && strcmp(verb, "sql") != 0)
+        luaL_error(L, "cluster.%s cannot run an ad hoc statement: use cluster.sql", verb);
+    const struct exchange *running = vm_of(L)->api->running;
     struct buffer *body = &vm_of(L)->api->scratch;
     buffer_clear(body);
     mp_write_array(body, 2);
@@ -160,6 +168,8 @@ static struct buffer *write_call(lua_State *L)
         mp_write_array(body, 0); /* Commands index their arguments, so they get an empty table. */
     else
         value_encode(L, 2, body);
+    if (for_app && running != NULL && running->user != NULL)
+        call_add_user(body, slice_of(running->user->data, running->user->size));
     return body;
 }
 
@@ -175,7 +185,7 @@ static int call_cluster(lua_State *L)
     check_waiting(L, verb->name);
     if (!lua_isnil(L, 3)) check_names(L, verb);
     if (!read_options(L, &request)) return failed(L, verb->relays);
-    request.body = buffer_slice(write_call(L));
+    request.body = buffer_slice(write_call(L, verb->name, request.kind != REQUEST_ADMIN));
     if (request.kind == REQUEST_COMMAND && !read_idempotency(L, verb, &request)) return failed(L, verb->relays);
     return submit(L, &request, verb->name, verb->relays);
 }
@@ -270,7 +280,7 @@ static int write_log(lua_State *L)
     static const char *const names[] = {"debug", "info", "warn", "error", NULL};
     enum log_level level = (enum log_level)luaL_checkoption(L, 1, NULL, names);
     lua_remove(L, 1);
-    api_log(L, level, value_join(L, NULL));
+    api_log(L, level, library_log_text(L));
     return 0;
 }
 
@@ -305,10 +315,36 @@ static int means_retry(lua_State *L)
 /* poll(name, arguments, tag, wait_ms) -> the host's reply; or nil, err */
 static int poll_live(lua_State *L)
 {
-    struct buffer *body = write_call(L);
+    struct buffer *body = write_call(L, "live", true);
     live_body_end(body, value_text(L, 3), (uint64_t)lua_tointeger(L, 4));
     struct request request = {.kind = REQUEST_LIVE, .body = buffer_slice(body), .provenance.owner = OWNER_APP};
     return submit(L, &request, "live", false);
+}
+
+/* ---- what streams need of the node (lua/moonclave/api/stream.lua) ---- */
+
+/* relay_live(name, arguments): lets the node answer the running handler's request with this live query */
+static int relay_live(lua_State *L)
+{
+    struct api *api = vm_of(L)->api;
+    if (api->ports.relay == NULL) return luaL_error(L, "only a node can send a stream");
+    struct buffer *body = write_call(L, "live", true);
+    const struct request request = {.kind = REQUEST_QUERY, .body = buffer_slice(body), .provenance.owner = OWNER_APP};
+    api->running->relayed = true;
+    api->ports.relay(api->ports.context, &request);
+    return 0;
+}
+
+/* write(text, exchange) -> exchange. Waits until the text is sent. `exchange` is nil for the first text of a stream,
+ * and makes sure that the others do not go to the client of another handler. */
+static int write_events(lua_State *L)
+{
+    struct api *api = vm_of(L)->api;
+    if (api->ports.write == NULL) return luaL_error(L, "only a node can send a stream");
+    if (!exchange_can_wait(L) || (!lua_isnil(L, 2) && (uint64_t)lua_tointeger(L, 2) != api->running->id))
+        return luaL_error(L, "only the function that a handler has returned can call its `send`, while it runs");
+    api->ports.write(api->ports.context, exchange_wait(api, false), value_text(L, 1));
+    return vm_wait(L);
 }
 
 /* ---- the module ---- */
@@ -316,8 +352,9 @@ static int poll_live(lua_State *L)
 void cluster_add_functions(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"http_status", http_status}, {"log", write_log},  {"report", get_report}, {"manage", manage},
-        {"means_retry", means_retry}, {"poll", poll_live}, {NULL, NULL},
+        {"http_status", http_status}, {"log", write_log},           {"report", get_report},
+        {"manage", manage},           {"means_retry", means_retry}, {"poll", poll_live},
+        {"relay_live", relay_live},   {"write", write_events},      {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);
     for (const struct verb *verb = verbs; verb < verbs + sizeof verbs / sizeof *verbs; verb++) {

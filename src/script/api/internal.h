@@ -22,6 +22,7 @@
 /* Keys in the registry. lua/moonclave/api/prelude.lua and cluster.lua set their values. */
 #define PARKED              "moonclave.parked"  /* maps parked threads to their exchanges */
 #define TO_TEXT             "moonclave.to_text" /* converts any value that a script may raise to text */
+#define STREAM              "moonclave.stream"  /* sends the function that a handler has returned as its body */
 #define REQUEST_METATABLE   "moonclave.request"
 #define RESULT_METATABLE    "result of cluster.relay" /* of a userdata that holds one msgpack value */
 #define ERROR_METATABLE     "moonclave.error"
@@ -64,12 +65,13 @@ struct vm {
     struct api *api;
     lua_State *L;
     struct routes routes;
-    struct routes tasks;  /* each has only a pattern, "task NAME", and a handler */
-    struct buffer bundle; /* where require looks first */
-    struct buffer access; /* {"commands": {NAME: ROLE}, "public": boolean, "routes": ...}, from api/load.lua */
-    int stop, on_event;   /* references to the api's functions; LUA_REFNIL: it has none */
-    int turn;             /* a reference to the function that runs the callbacks of luv */
-    size_t exchanges;     /* handlers under way */
+    struct routes tasks;        /* each has only a pattern, "task NAME", and a handler */
+    struct routes authenticate; /* one route like those, or none */
+    struct buffer bundle;       /* where require looks first */
+    struct buffer access;       /* {"commands": {NAME: ROLE}, "public": boolean, "routes": ...}, from api/load.lua */
+    int stop, on_event;         /* references to the api's functions; LUA_REFNIL: it has none */
+    int turn;                   /* a reference to the function that runs the callbacks of luv */
+    size_t exchanges;           /* handlers under way */
     bool has_luv;
     bool retired; /* a newer app is loaded: to be freed after the last handler */
     struct thread idle[IDLE_THREADS_MAX];
@@ -103,10 +105,12 @@ struct exchange {
     struct thread thread;
     const struct route *route;
     struct retries retries;
-    bool relays;   /* the handler waits in cluster.relay */
-    bool relayed;  /* The node answers it. */
-    bool parked;   /* the handler has yielded; a luv callback resumes it */
-    uint64_t term; /* For a task, the fence of its commands. 0 for a handler. */
+    struct blob *user; /* for ctx.user in its commands and queries; null: none */
+    bool relays;       /* the handler waits in cluster.relay */
+    bool is_head;      /* the request's method is HEAD */
+    bool relayed;      /* The node answers it. */
+    bool parked;       /* the handler has yielded; a luv callback resumes it */
+    uint64_t term;     /* For a task, the fence of its commands. 0 for a handler. */
     uint32_t slot;
     struct exchange *next_free;
 };
@@ -130,6 +134,7 @@ static inline struct vm *vm_of(lua_State *L)
 }
 
 /* ---- api.c ---- */
+void exchange_spawn(lua_State *L); /* Pops a function, which soon runs in an exchange that no client can cancel. */
 /* Can this thread wait for a reply? Only a handler or a task can, and only where Lua can yield. */
 bool exchange_can_wait(lua_State *L);
 /* Gives the running exchange a new request id to wait for, and returns it. `relays`: see cluster_push_reply. */
@@ -173,9 +178,6 @@ void routes_add(struct routes *routes, const char *pattern, int handler);
 const struct route *routes_match(const struct routes *routes, struct slice method, struct slice path, size_t literals,
                                  struct slice params[ROUTE_SEGMENTS_MAX], bool *path_known);
 
-/* Appends the roles and the routes as lua/moonclave/api/load.lua describes them, or nil. */
-void outline_report(const struct outline *outline, struct buffer *out);
-
 /* ---- retries.c ---- */
 /* `retries` must be zero. Fails with BAD_REQUEST if the request's Idempotency-Key is not valid. */
 enum error_code retries_init(struct retries *retries, const struct http_request *request, struct error *error);
@@ -188,6 +190,9 @@ void retries_reply(struct retries *retries, const struct reply *reply);
 
 /* ---- tasks.c ---- */
 extern const luaL_Reg tasks_functions[];
+
+/* ---- crypto.c ---- */
+extern const luaL_Reg crypto_functions[];
 
 /* ---- request.c ---- */
 int request_json(lua_State *L); /* request:json() */

@@ -60,9 +60,9 @@ enum error_code openapi_write(struct fsm *fsm, struct slice bundle, const struct
     snprintf(hash, sizeof hash, "%016" PRIx64, bundle_hash(bundle));
     (void)mp_map_get(bundle, "files", &files);
     mp_write_string(&bytes, slice_text(hash));
-    fsm_about(fsm, bundle, &bytes);
+    fsm_about(fsm, bundle, outline_report(outline), &bytes);
     mp_write_raw(&bytes, files);
-    outline_report(outline, &bytes);
+    mp_write_raw(&bytes, outline_report(outline));
     write_errors(&bytes);
     write_dispatching(fsm, &bytes);
 

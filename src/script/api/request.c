@@ -9,6 +9,7 @@
 
 #include "base/msgpack/mp.h"
 #include "base/uri.h"
+#include "protocol/http/json.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
@@ -66,6 +67,12 @@ static int handled(lua_State *L, int status, lua_KContext context)
         if (!lua_isnil(L, i)) return luaL_error(L, "a handler returns status, body, headers, and not %d values", i);
     }
     lua_settop(L, 3);
+    if (lua_type(L, 2) == LUA_TFUNCTION) {
+        lua_getfield(L, LUA_REGISTRYINDEX, STREAM);
+        lua_insert(L, 1);
+        lua_pushboolean(L, vm_of(L)->api->running->is_head);
+        lua_callk(L, 4, 3, 0, handled);
+    }
     lua_Integer answer = lua_isinteger(L, 1) ? lua_tointeger(L, 1) : 0;
     if (answer < 200 || answer > 599) {
         return luaL_error(L, "a handler returns status, body, headers: its status is a number from 200 to 599, not %s",
@@ -157,7 +164,7 @@ int request_json(lua_State *L)
         type = value_text(L, -1);
     buffer_clear(&api->scratch);
     enum error_code code = http_check_charset(type, &error);
-    if (code == ERROR_OK) code = api->ports.json_decode(body, &api->scratch, &error);
+    if (code == ERROR_OK) code = json_to_data(body, &api->scratch, &error);
     struct mp_reader reader = mp_reader_of(buffer_slice(&api->scratch));
     if (code == ERROR_OK && value_push_arguments(L, &reader) && !lua_isnil(L, -1)) return 1;
     const char *text = lua_pushfstring(L, "the body is not the JSON that was expected: %s", error.text);
@@ -198,7 +205,7 @@ static enum error_code push_query(lua_State *L, struct slice query)
     return value_push_bytes(L, buffer_slice(decoded)) ? ERROR_OK : ERROR_INTERNAL;
 }
 
-/* Joins the values of equal names: RFC 9110, section 5.3. */
+/* Joins the values of equal names: RFC 9110, section 5.3, and for cookies RFC 9113, section 8.2.3. */
 static void push_headers(lua_State *L, const struct http_request *request)
 {
     lua_createtable(L, 0, (int)request->header_count);
@@ -208,7 +215,7 @@ static void push_headers(lua_State *L, const struct http_request *request)
         lua_pushvalue(L, -1);
         int before = lua_rawget(L, -3) == LUA_TNIL ? 0 : 2;
         if (before)
-            lua_pushliteral(L, ", ");
+            lua_pushstring(L, slice_is_word(header->name, "cookie") ? "; " : ", ");
         else
             lua_pop(L, 1);
         value_push_text(L, header->value);
@@ -231,6 +238,8 @@ enum error_code request_push(lua_State *L, const struct route *route, const stru
     set_string(L, "name", slice_text(request->access != NULL ? request->access->name : ""));
     set_string(L, "role", slice_text(role_name(request->access != NULL ? request->access->role : ROLE_ANYBODY)));
     lua_setfield(L, -2, "identity");
+    struct mp_reader user = mp_reader_of(request->access != NULL ? request->access->user : (struct slice){0});
+    if (!mp_at_end(&user) && value_push_arguments(L, &user)) lua_setfield(L, -2, "user");
     enum error_code code = push_params(L, route, params);
     if (code) return code;
     lua_setfield(L, -2, "params");

@@ -35,15 +35,17 @@ static uint64_t mix(uint64_t hash, struct slice bytes)
     return hash_pair(hash, hash_bytes(bytes.data, bytes.size));
 }
 
-/* The order of the headers does not matter. A token is left out, because a renewed token has the same owner. */
+/* The order of the headers does not matter. Credentials are left out, because renewed ones have the same owner. */
 static uint64_t hash_headers(const struct http_request *request, uint64_t seed)
 {
     bool has_token = request->access != NULL && request->access->name[0] != 0;
+    bool has_user = request->access != NULL && request->access->role == ROLE_USER;
     uint64_t sum = 0;
     for (size_t i = 0; i < request->header_count; i++) {
         const struct http_header *header = &request->headers[i];
-        bool is_token = has_token && slice_equal(header->name, slice_text("authorization"));
-        if (!is_token && !slice_is_listed(header->name, varying_headers))
+        bool is_token = (has_token || has_user) && slice_equal(header->name, slice_text("authorization"));
+        bool is_cookie = has_user && slice_equal(header->name, slice_text("cookie"));
+        if (!is_token && !is_cookie && !slice_is_listed(header->name, varying_headers))
             sum += mix(mix(seed, header->name), header->value);
     }
     return sum;

@@ -106,8 +106,9 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
 struct outline {
     struct buffer access;
     struct mp_reader pairs; /* of names and roles, within `access` */
-    bool hears_events;
+    bool hears_events, authenticates;
     struct routes routes;
+    struct stats *stats; /* one for each route */
 };
 
 void api_outline(const struct api *api, struct buffer *out)
@@ -138,10 +139,12 @@ struct outline *outline_new(struct slice bytes)
     if (valid) buffer_append_slice(&outline->access, part);
     if (mp_map_get(buffer_slice(&outline->access), "commands", &part)) outline->pairs = mp_reader_of(part);
     if (!mp_read_map(&outline->pairs, &(uint32_t){0})) outline->pairs = (struct mp_reader){0};
+    outline->authenticates = mp_is_true(buffer_slice(&outline->access), "authenticates");
     while (valid && !mp_at_end(&reader)) {
         valid = mp_read_string(&reader, &part) && can_parse(part);
         if (valid) routes_add(&outline->routes, (const char *)part.data, LUA_NOREF);
     }
+    outline->stats = memory_zero(outline->routes.count + 1, sizeof *outline->stats);
     if (valid) return outline;
     outline_free(outline);
     return NULL;
@@ -152,15 +155,25 @@ void outline_free(struct outline *outline)
     if (outline == NULL) return;
     buffer_deinit(&outline->access);
     routes_deinit(&outline->routes);
+    memory_free(outline->stats);
     memory_free(outline);
 }
 
-bool outline_serves(const struct outline *outline, const struct http_request *request, size_t literals,
-                    bool *path_known)
+struct stats *outline_serves(const struct outline *outline, const struct http_request *request, size_t literals,
+                             bool *path_known)
 {
     struct slice params[ROUTE_SEGMENTS_MAX];
     *path_known = false;
-    return outline && routes_match(&outline->routes, request->method, request->path, literals, params, path_known);
+    if (outline == NULL) return NULL;
+    const struct route *route =
+        routes_match(&outline->routes, request->method, request->path, literals, params, path_known);
+    return route != NULL ? &outline->stats[route - outline->routes.list] : NULL;
+}
+
+void outline_each_stats(const struct outline *outline, stats_visit *visit, void *context)
+{
+    for (size_t i = 0; outline != NULL && i < outline->routes.count; i++)
+        visit(context, "route", slice_text(outline->routes.list[i].pattern), &outline->stats[i]);
 }
 
 /* Returns a reader of the pairs of names and roles. The empty name stands for all names (api.generic). */
@@ -173,15 +186,17 @@ static bool next_pair(struct mp_reader *pairs, struct slice *name, enum role *ro
 {
     struct slice text;
     if (mp_at_end(pairs) || !mp_read_string(pairs, name) || !mp_read_string(pairs, &text)) return false;
-    if (!role_from_name(text, role)) *role = ROLE_ADMIN;
+    if (!role_from_name(text, role))
+        *role = slice_equal(text, slice_text(role_name(ROLE_USER))) ? ROLE_USER : ROLE_INTERNAL;
     return true;
 }
 
-enum role outline_access(const struct outline *outline, struct slice name)
+enum role outline_access(const struct outline *outline, struct slice name, bool is_user)
 {
     struct slice key;
-    enum role needed = ROLE_UNSET, listed;
+    enum role needed = is_user ? ROLE_READ : ROLE_UNSET, listed;
     for (struct mp_reader pairs = access_pairs(outline); next_pair(&pairs, &key, &listed);) {
+        if (is_user && listed == ROLE_USER && slice_equal(key, name)) return listed;
         if ((key.size == 0 || slice_equal(key, name)) && listed > needed) needed = listed;
     }
     return needed;
@@ -213,14 +228,36 @@ uint32_t outline_denied(const struct outline *outline, enum role role, struct bu
     return count;
 }
 
+bool outline_requires_key(const struct outline *outline, struct slice name)
+{
+    struct slice keyed, listed;
+    if (outline == NULL || !mp_map_get(buffer_slice(&outline->access), "keyed", &keyed)) return false;
+    struct mp_reader pairs = mp_reader_of(keyed);
+    for (mp_read_map(&pairs, &(uint32_t){0}); mp_read_string(&pairs, &listed); mp_skip(&pairs, NULL)) {
+        if (listed.size == 0 || slice_equal(listed, name)) return true;
+    }
+    return false;
+}
+
 bool outline_is_public(const struct outline *outline)
 {
     return outline != NULL && mp_is_true(buffer_slice(&outline->access), "public");
 }
 
-void outline_report(const struct outline *outline, struct buffer *out)
+struct slice outline_cors(const struct outline *outline)
 {
-    mp_write_raw(out, outline != NULL ? buffer_slice(&outline->access) : slice_text("\xc0"));
+    struct slice cors;
+    return outline != NULL && mp_map_get(buffer_slice(&outline->access), "cors", &cors) ? cors : (struct slice){0};
+}
+
+struct slice outline_report(const struct outline *outline)
+{
+    return outline != NULL ? buffer_slice(&outline->access) : slice_text("\xc0");
+}
+
+bool outline_authenticates(const struct outline *outline)
+{
+    return outline != NULL && outline->authenticates;
 }
 
 bool outline_hears_events(const struct outline *outline)

@@ -1,4 +1,4 @@
-/* What api.tasks, sleep and moonclave.http need of the ports. The rest of them is Lua (lua/moonclave/api). */
+/* What api.tasks, sleep, moonclave.http and moonclave.jwt need of the ports. The rest is in lua/moonclave/api. */
 #include "script/api/internal.h"
 
 #include "script/values.h"
@@ -22,6 +22,13 @@ static int report_tasks(lua_State *L)
     return 0;
 }
 
+/* pack(value) -> its msgpack */
+static int pack(lua_State *L)
+{
+    value_push_text(L, encode_argument(L));
+    return 1;
+}
+
 /* sleep(ms) */
 static int sleep_ms(lua_State *L)
 {
@@ -32,6 +39,24 @@ static int sleep_ms(lua_State *L)
         return luaL_error(L, "sleep waits: it can only be called in a handler or a task");
     api->ports.sleep(api->ports.context, exchange_wait(api, false), (uint64_t)ceil(ms));
     return vm_wait(L);
+}
+
+/* suspend(list, work): appends an id to the list, and waits for wake(id). `work` is nil, or a function that runs
+ * meanwhile, and goes on if the caller is cancelled. */
+static int suspend(lua_State *L)
+{
+    if (!exchange_can_wait(L)) return luaL_error(L, "this waits: it can only be called in a handler or a task");
+    if (lua_isfunction(L, 2)) exchange_spawn(L);
+    lua_pushinteger(L, (lua_Integer)exchange_wait(vm_of(L)->api, false));
+    lua_rawseti(L, 1, (lua_Integer)lua_rawlen(L, 1) + 1);
+    return vm_wait(L);
+}
+
+static int wake(lua_State *L)
+{
+    const struct api_ports *ports = &vm_of(L)->api->ports;
+    ports->sleep(ports->context, (uint64_t)lua_tointeger(L, 1), 0);
+    return 0;
 }
 
 /* fetch(options) -> the reply; or nil, text */
@@ -53,4 +78,5 @@ static int fetch(lua_State *L)
 }
 
 const luaL_Reg tasks_functions[] = {
-    {"report_tasks", report_tasks}, {"sleep", sleep_ms}, {"fetch", fetch}, {NULL, NULL}};
+    {"report_tasks", report_tasks}, {"sleep", sleep_ms}, {"fetch", fetch}, {"pack", pack},
+    {"suspend", suspend},           {"wake", wake},      {NULL, NULL}};

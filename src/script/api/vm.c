@@ -16,6 +16,7 @@
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
 #include "script/library.h"
+#include "script/pure.h"
 #include "script/ranges.h"
 #include "script/values.h"
 
@@ -63,7 +64,7 @@ static void check_budget(lua_State *L, lua_Debug *where)
     struct vm *vm = vm_of(L);
     if (!vm->heap.limited || (vm->budget_ns == 0 && vm->fault == NULL)) return;
     if (vm->fault != NULL) vm_fault(L, vm->fault);
-    uint64_t now_ns = budget_cpu_ns();
+    uint64_t now_ns = budget_clock_ns(CLOCK_THREAD_CPUTIME_ID);
     if (vm->started_ns == 0) vm->started_ns = now_ns;
     if (!vm->exhausted && now_ns - vm->started_ns <= vm->budget_ns) return;
     vm->exhausted = true;
@@ -153,11 +154,12 @@ static int distance(lua_State *L)
     return 1;
 }
 
-/* add("routes" or "tasks", pattern, handler) */
+/* add("routes", "tasks" or "authenticate", pattern, handler) */
 static int add(lua_State *L)
 {
-    struct routes *list = strcmp(lua_tostring(L, 1), "tasks") == 0 ? &vm_of(L)->tasks : &vm_of(L)->routes;
-    routes_add(list, lua_tostring(L, 2), luaL_ref(L, LUA_REGISTRYINDEX));
+    static const char *const names[] = {"routes", "tasks", "authenticate", NULL};
+    struct routes *const lists[] = {&vm_of(L)->routes, &vm_of(L)->tasks, &vm_of(L)->authenticate};
+    routes_add(lists[luaL_checkoption(L, 1, NULL, names)], lua_tostring(L, 2), luaL_ref(L, LUA_REGISTRYINDEX));
     return 0;
 }
 
@@ -177,6 +179,11 @@ static int find(lua_State *L)
     return 2;
 }
 
+static struct buffer *scratch_of(lua_State *L)
+{
+    return &vm_of(L)->api->scratch;
+}
+
 /* Runs prelude.lua, and pushes the function that loads the app. */
 static void open_libraries(lua_State *L)
 {
@@ -188,9 +195,14 @@ static void open_libraries(lua_State *L)
         {"unkey", ranges_unkey},    {NULL, NULL},
     };
     static const struct ranges_host no_budget;
+    static const struct pure_host host = {.scratch = scratch_of, .encode = value_encode};
     luaL_openlibs(L);
+    luaL_getsubtable(L, LUA_REGISTRYINDEX, LUA_LOADED_TABLE);
+    pure_modules(L, &host);
+    lua_pop(L, 1);
     library_open(L);
     value_name_null(L);
+    library_open_log(L);
     library_push(L, "moonclave/api/prelude.lua");
     lua_newtable(L);
     lua_pushlightuserdata(L, (void *)(uintptr_t)&no_budget);
@@ -199,6 +211,9 @@ static void open_libraries(lua_State *L)
     cluster_add_functions(L);
     luaL_setfuncs(L, tasks_functions, 0);
     luaL_setfuncs(L, modules_functions, 0);
+    luaL_setfuncs(L, crypto_functions, 0);
+    lua_pushboolean(L, vm_of(L)->api->ports.is_simulated);
+    lua_setfield(L, -2, "is_simulated");
     lua_pushlightuserdata(L, (void *)(uintptr_t)&wait_value);
     lua_call(L, 2, 2);
     vm_of(L)->turn = luaL_ref(L, LUA_REGISTRYINDEX);
@@ -255,6 +270,7 @@ void vm_free(struct vm *vm)
     lua_close(vm->L);
     routes_deinit(&vm->routes);
     routes_deinit(&vm->tasks);
+    routes_deinit(&vm->authenticate);
     buffer_deinit(&vm->bundle);
     buffer_deinit(&vm->access);
     memory_free(vm);

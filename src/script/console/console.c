@@ -32,6 +32,7 @@ struct console {
     bool paused;       /* it yielded because its slice was over */
     bool cancelled, exhausted;
     uint64_t slice_began_ns, slice_ns, spent_ns;
+    uint64_t overdue_ns;  /* The processor time since which it should have yielded but could not; 0: none. */
     uint64_t checked_ns;  /* The monotonic time of the last check. */
     struct heap heap;     /* limited while scripts run */
     struct buffer output; /* printed */
@@ -67,12 +68,23 @@ static void raise_stuck(lua_State *L)
                                              "or a coroutine: do the work in smaller pieces");
 }
 
+/*
+ * Has an evaluation that cannot yield now failed to yield for STUCK_NS? The time counts from the first check after the
+ * end of the slice, so that a slow C function which has already finished its work keeps its result.
+ */
+static bool is_stuck(struct console *console, uint64_t now_ns)
+{
+    if (now_ns - console->slice_began_ns <= console->slice_ns) return false;
+    if (console->overdue_ns == 0) console->overdue_ns = now_ns;
+    return now_ns - console->overdue_ns > STUCK_NS;
+}
+
 /* Ends an evaluation that is stuck in a C function. Patterns call it as they work, and the hook for each callback. */
 static void check_stuck(lua_State *L, uint64_t steps)
 {
     struct console *console = console_of(L);
     (void)steps;
-    if (!is_check_due(console) || budget_cpu_ns() - console->slice_began_ns <= console->slice_ns + STUCK_NS) return;
+    if (!is_check_due(console) || !is_stuck(console, budget_clock_ns(CLOCK_THREAD_CPUTIME_ID))) return;
     console->exhausted = true;
     raise_stuck(L);
 }
@@ -89,15 +101,16 @@ static void check_budget(lua_State *L, lua_Debug *where)
 {
     struct console *console = console_of(L);
     bool can_yield = L == console->thread && lua_isyieldable(L);
+    if (can_yield) console->overdue_ns = 0;
     if (where->event != LUA_HOOKCOUNT) {
         if (!can_yield && lua_getstack(L, 1, where)) check_stuck(L, 0); /* The console's own calls have no caller. */
         return;
     }
     if (!console->exhausted && !console->cancelled && !is_check_due(console)) return;
-    uint64_t in_slice = budget_cpu_ns() - console->slice_began_ns;
+    uint64_t in_slice = budget_clock_ns(CLOCK_THREAD_CPUTIME_ID) - console->slice_began_ns;
     if (lua_getstack(L, CALLS_MAX, where)) console->exhausted = true;
     if (console->spent_ns + in_slice > CONSOLE_BUDGET_MS * NANOSECONDS_MS) console->exhausted = true;
-    if (!can_yield && in_slice > console->slice_ns + STUCK_NS) console->exhausted = true;
+    if (!can_yield && is_stuck(console, console->slice_began_ns + in_slice)) console->exhausted = true;
     if (!console->exhausted && !console->cancelled && (in_slice < console->slice_ns || !can_yield)) return;
     if (can_yield) {
         console->paused = true;
@@ -553,14 +566,16 @@ bool console_step(struct console *console, unsigned slice_us, struct buffer *out
 {
     int count = 0, status = LUA_YIELD;
     console->paused = false;
+    console->overdue_ns = 0;
     console->slice_ns = (uint64_t)slice_us * 1000;
-    console->slice_began_ns = budget_cpu_ns();
+    console->slice_began_ns = budget_clock_ns(CLOCK_THREAD_CPUTIME_ID);
     console->heap.limited = true;
     if (!console->cancelled) status = lua_resume(console->thread, console->L, 0, &count);
     console->heap.limited = false;
-    console->spent_ns += budget_cpu_ns() - console->slice_began_ns;
+    console->spent_ns += budget_clock_ns(CLOCK_THREAD_CPUTIME_ID) - console->slice_began_ns;
     if (status == LUA_YIELD && console->paused && !console->exhausted && !console->cancelled) return true;
-    console->slice_began_ns = budget_cpu_ns();
+    console->slice_began_ns = budget_clock_ns(CLOCK_THREAD_CPUTIME_ID);
+    console->overdue_ns = 0;
     *code = finish(console, status, count, out, error);
     end_evaluation(console);
     lua_gc(console->L, LUA_GCSTEP, 100);

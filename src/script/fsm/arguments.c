@@ -1,13 +1,14 @@
 /*
  * The arguments that an app declares for its commands and queries:
  *
- *   fsm.arguments = { range = { from = "integer", to = "integer", owner = "string" } }
+ *   fsm.arguments = { range = { owner = "string", limit = { type = "integer", default = 10, min = 1 } } }
  *
- * Calls with an unknown name or a value of another type are refused, whatever interface they come from. URLs and forms
- * contain only text, so text in the form of the declared number or boolean is converted. All arguments are optional,
- * and null means missing, except for the type "any". Commands without a declaration take any arguments.
+ * lua/moonclave/arguments.lua checks the declarations and makes rules of them. This file applies the rules to each
+ * call, whatever interface it comes from. URLs and forms contain only text, so text in the form of the declared number
+ * or boolean is converted. Null means missing, except for the type "any". Commands without a declaration take anything.
  *
- * Of several mistakes in a call, every node reports the same: the first by name, and wrong types before unknown names.
+ * Of several mistakes in a table, every node reports the same: a wrong value before an unknown name, and that before a
+ * missing one; of each kind, the first by name.
  */
 #include "script/fsm/internal.h"
 
@@ -49,112 +50,205 @@ static bool to_number(lua_State *L, struct slice text)
            lua_stringtonumber(L, digits);
 }
 
+static bool to_list(lua_State *L, struct slice text)
+{
+    (void)text;
+    const int list = lua_gettop(L);
+    if (!lua_istable(L, list) || value_tag_of(L, list) == VALUE_OBJECT) return false;
+    lua_Integer left = value_count_keys(L, list);
+    for (; left > 0 && lua_rawgeti(L, list, left) != LUA_TNIL; left--) lua_pop(L, 1);
+    lua_settop(L, list);
+    if (left == 0) lua_pushvalue(L, list);
+    return left == 0;
+}
+
 static const struct type {
     const char *name;
-    const char *wanted; /* for errors; null: any value is accepted */
-    int accepted;       /* the Lua type whose values need no conversion */
+    int accepted; /* the Lua type whose values need no conversion */
     bool (*convert)(lua_State *L, struct slice text);
 } types[] = {
-    {"any", NULL, LUA_TNONE, NULL},
-    {"boolean", "true or false", LUA_TBOOLEAN, to_boolean},
-    {"integer", "an integer", LUA_TNONE, to_integer},
-    {"number", "a number", LUA_TNUMBER, to_number},
-    {"string", "a string", LUA_TSTRING, NULL},
-    {"table", "a table", LUA_TTABLE, NULL},
+    {"any", LUA_TNONE, NULL},           {"list", LUA_TNONE, to_list},       {"boolean", LUA_TBOOLEAN, to_boolean},
+    {"integer", LUA_TNONE, to_integer}, {"number", LUA_TNUMBER, to_number}, {"string", LUA_TSTRING, NULL},
+    {"table", LUA_TTABLE, NULL},
+};
+static const struct type *const any = &types[0], *const list = &types[1];
+
+/* An element of fsm->arguments, as arguments.lua describes it. Slices are borrowed from fsm->types; empty: absent. */
+struct fsm_rule {
+    const struct type *type;
+    struct slice name, text, takes, place;
+    struct slice initial, min, max, one_of; /* msgpack values; `initial` is the default */
+    uint64_t first, count;
+    bool required;
 };
 
-static const struct type *type_of(struct slice name)
+/* Where a value is within a call. The outermost place is the command or query. */
+struct place {
+    const struct place *outer;
+    struct slice name;
+    lua_Integer position; /* in a list; 0: the value has a name */
+};
+
+static const struct fsm_rule *rule_at(lua_State *L, uint64_t position)
 {
-    for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
-        if (slice_equal(name, slice_text(types[i].name))) return &types[i];
+    return (const struct fsm_rule *)(const void *)fsm_of(L)->arguments.data + position;
+}
+
+/* ---- errors: each function pushes its text and returns it ---- */
+
+static const char *push_path(lua_State *L, const struct place *place)
+{
+    if (place->position > 0) return lua_pushfstring(L, "%s[%I]", push_path(L, place->outer), place->position);
+    const char *name = value_push_text(L, place->name);
+    return place->outer && place->outer->outer ? lua_pushfstring(L, "%s.%s", push_path(L, place->outer), name) : name;
+}
+
+static const char *push_function(lua_State *L, const struct place *place)
+{
+    return place->outer ? push_function(L, place->outer) : value_push_text(L, place->name);
+}
+
+/* Describes the value on top. */
+static const char *push_shown(lua_State *L)
+{
+    if (value_is_null(L, -1)) return "null";
+    if (lua_isinteger(L, -1)) return lua_pushfstring(L, "the number %I", lua_tointeger(L, -1));
+    if (lua_type(L, -1) == LUA_TNUMBER && isfinite(lua_tonumber(L, -1)))
+        return lua_pushfstring(L, "the number %f", lua_tonumber(L, -1));
+    if (lua_type(L, -1) == LUA_TNUMBER) return "infinite or NaN";
+    if (lua_type(L, -1) != LUA_TSTRING) return lua_pushfstring(L, "a %s", luaL_typename(L, -1));
+    struct slice text = value_text(L, -1), shown = {text.data, utf8_prefix_size(text, TEXT_SHOWN)};
+    if (!utf8_valid(text)) return "these bytes";
+    return lua_pushfstring(L, "the text \"%s\"%s", value_push_text(L, shown), shown.size < text.size ? "..." : "");
+}
+
+/* `shown` describes the wrong value; null: the value is missing. */
+static const char *explain(lua_State *L, const struct fsm_rule *rule, const struct place *place, const char *shown)
+{
+    luaL_checkstack(L, 100, NULL); /* for the path */
+    const char *function = push_function(L, place), *path = push_path(L, place), *text = value_push_text(L, rule->text);
+    if (!shown) return lua_pushfstring(L, "%s: the argument '%s' is missing: give %s", function, path, text);
+    return lua_pushfstring(L, "%s: the argument '%s' must be %s, not %s", function, path, text, shown);
+}
+
+/* The table on top has a key that the rule does not have. The order of the walk differs between nodes. */
+static const char *explain_unknown(lua_State *L, const struct fsm_rule *rule, const struct place *place)
+{
+    struct place unknown = {.outer = place};
+    for (lua_pushnil(L); lua_next(L, -2); lua_pop(L, 1)) {
+        const bool named = lua_type(L, -2) == LUA_TSTRING;
+        const struct slice name = named ? value_text(L, -2) : slice_text("without a name");
+        uint64_t i = 0;
+        while (i < rule->count && !(named && slice_equal(rule_at(L, rule->first + i)->name, name))) i++;
+        if (i == rule->count && (!unknown.name.data || slice_compare(name, unknown.name) < 0)) unknown.name = name;
+    }
+    luaL_checkstack(L, 200, NULL); /* for two paths */
+    const char *function = push_function(L, place), *path = push_path(L, &unknown);
+    const char *owner = place->outer ? push_path(L, place) : "it";
+    return lua_pushfstring(L, "%s has no argument '%s': %s takes %s", function, path, owner,
+                           value_push_text(L, rule->takes));
+}
+
+/* ---- checks: each takes the value on top, and leaves it there in its declared form; or returns what is wrong ---- */
+
+static const char *check(lua_State *L, const struct fsm_rule *rule, const struct place *place);
+
+static void push_declared(lua_State *L, struct slice value)
+{
+    struct mp_reader reader = mp_reader_of(value);
+    budget_charge_bytes(L, value.size);
+    value_push_data(L, &reader);
+}
+
+static const char *check_fields(lua_State *L, const struct fsm_rule *rule, const struct place *place)
+{
+    const int table = lua_gettop(L);
+    const struct fsm_rule *missing = NULL, *first = rule_at(L, rule->first);
+    lua_Integer unknown = value_count_keys(L, table);
+    budget_charge(L, (uint64_t)unknown + rule->count);
+    for (const struct fsm_rule *field = first; field < first + rule->count; field++, lua_settop(L, table)) {
+        value_push_text(L, field->name);
+        lua_pushvalue(L, -1);
+        const int given = lua_rawget(L, table);
+        unknown -= given != LUA_TNIL;
+        if (given == LUA_TNIL || (field->type != any && value_is_null(L, -1))) {
+            lua_pop(L, 1);
+            if (field->required && !missing) missing = field;
+            if (field->initial.size > 0) value_set_tag(L, table, VALUE_OBJECT); /* An empty table is a list. */
+            field->initial.size > 0 ? push_declared(L, field->initial) : lua_pushnil(L);
+        }
+        const char *wrong = lua_isnil(L, -1) ? NULL : check(L, field, &(struct place){place, field->name, 0});
+        if (wrong) return wrong;
+        if (given != field->type->accepted && (given != LUA_TNIL || !lua_isnil(L, -1))) lua_rawset(L, table);
+    }
+    if (unknown > 0) return explain_unknown(L, rule, place);
+    return missing ? explain(L, missing, &(struct place){place, missing->name, 0}, NULL) : NULL;
+}
+
+static const char *check_items(lua_State *L, const struct fsm_rule *rule, const struct place *place)
+{
+    const lua_Integer count = (lua_Integer)lua_rawlen(L, -1);
+    budget_charge(L, (uint64_t)count);
+    for (lua_Integer i = 1; i <= count; i++) {
+        lua_rawgeti(L, -1, i);
+        const char *wrong = check(L, rule_at(L, rule->first), &(struct place){.outer = place, .position = i});
+        if (wrong) return wrong;
+        lua_rawseti(L, -2, i);
     }
     return NULL;
 }
 
-/* Pushes the value on top with this type, or nil for null. Returns false if that is not possible. */
-static bool convert(lua_State *L, const struct type *type)
+/* Counts the characters of the string on top, or its bytes if it is not UTF-8; or the items of a list. */
+static lua_Integer length_of(lua_State *L)
 {
-    if (value_is_null(L, -1)) {
-        lua_pushnil(L);
-        return true;
-    }
-    return type->convert && type->convert(L, lua_type(L, -1) == LUA_TSTRING ? value_text(L, -1) : slice_text(""));
+    if (lua_istable(L, -1)) return (lua_Integer)lua_rawlen(L, -1);
+    const struct slice text = value_text(L, -1);
+    size_t length = text.size;
+    budget_charge_bytes(L, text.size);
+    for (size_t i = utf8_valid(text) ? 0 : text.size; i < text.size; i++) length -= (text.data[i] & 0xc0) == 0x80;
+    return (lua_Integer)length;
 }
 
-/* An element of fsm->arguments. The arguments of a function are in the order of their names. */
-struct argument {
-    struct slice name; /* borrowed from fsm->types */
-    const struct type *type;
-};
-
-static const struct argument *argument_at(const struct fsm *fsm, size_t position)
+/* Lua compares integers with floats exactly. NaN is outside every range. */
+static const char *check_range(lua_State *L, const struct fsm_rule *rule, const struct place *place)
 {
-    return (const struct argument *)(const void *)fsm->arguments.data + position;
+    const int value = lua_gettop(L), measure = value + 1;
+    const bool has_length = lua_type(L, value) != LUA_TNUMBER;
+    has_length ? lua_pushinteger(L, length_of(L)) : lua_pushvalue(L, value);
+    bool fits = !value_push_bytes(L, rule->min) || lua_compare(L, -1, measure, LUA_OPLE);
+    fits = fits && (!value_push_bytes(L, rule->max) || lua_compare(L, measure, -1, LUA_OPLE));
+    lua_settop(L, fits ? value : measure);
+    if (fits) return NULL;
+    return explain(L, rule, place, has_length ? lua_pushfstring(L, "one of %I", lua_tointeger(L, -1)) : push_shown(L));
 }
 
-/* Reads the head of a map of names. An empty table was encoded as an array. */
-static bool read_names(struct mp_reader *reader, uint32_t *count)
+static bool is_choice(lua_State *L, struct slice choices)
 {
+    struct mp_reader reader = mp_reader_of(choices);
     struct mp_item item;
-    if (!mp_read(reader, &item)) return false;
-    *count = item.count;
-    return item.type == MP_MAP || (item.type == MP_ARRAY && item.count == 0);
+    budget_charge_bytes(L, choices.size);
+    while (mp_read(&reader, &item)) {
+        if (item.type == MP_STRING && slice_equal(item.string, value_text(L, -1))) return true;
+        if (item.type == MP_INTEGER && item.integer == lua_tointeger(L, -1)) return true;
+    }
+    return false;
 }
 
-/* ---- while the app loads ---- */
-
-/* A declaration holds for the command and for the query of its name. */
-static void take_declaration(lua_State *L, struct slice name, struct slice fields)
+static const char *check(lua_State *L, const struct fsm_rule *rule, const struct place *place)
 {
-    struct fsm *fsm = fsm_of(L);
-    struct fsm_function *functions[] = {fsm_find(&fsm->commands, name), fsm_find(&fsm->queries, name)};
-    struct mp_reader reader = mp_reader_of(fields);
-    struct slice field, type;
-    uint32_t count = 0;
-    const char *text = value_push_text(L, name);
-    if (!functions[0] && !functions[1])
-        luaL_error(L, "fsm.lua: arguments.%s: there is no command and no query of that name", text);
-    if (!read_names(&reader, &count)) luaL_error(L, "fsm.lua: arguments.%s must be a table of names and types", text);
-    for (size_t i = 0; i < 2; i++) {
-        if (!functions[i]) continue;
-        functions[i]->is_declared = true;
-        functions[i]->first_argument = fsm->arguments.size / sizeof(struct argument);
-        functions[i]->argument_count = count;
+    const struct type *type = rule->type;
+    const int given = lua_type(L, -1);
+    if (type != any && given != type->accepted) {
+        if (!type->convert || !type->convert(L, given == LUA_TSTRING ? value_text(L, -1) : slice_text("")))
+            return explain(L, rule, place, push_shown(L));
+        lua_replace(L, -2);
     }
-    for (; count > 0; count--) {
-        const char *name_of_field = "?";
-        bool named = mp_read_string(&reader, &field);
-        if (named) name_of_field = value_push_text(L, field);
-        if (!named || !mp_read_string(&reader, &type) || !type_of(type)) {
-            luaL_error(L,
-                       "fsm.lua: arguments.%s.%s: a type is \"any\", \"boolean\", \"integer\", \"number\", "
-                       "\"string\" or \"table\"",
-                       text, name_of_field);
-        }
-        buffer_append(&fsm->arguments, &(struct argument){field, type_of(type)}, sizeof(struct argument));
-        lua_pop(L, 1);
-    }
-    lua_pop(L, 1);
+    if (rule->one_of.size > 0 && !is_choice(L, rule->one_of)) return explain(L, rule, place, push_shown(L));
+    const char *wrong = rule->min.size + rule->max.size > 0 ? check_range(L, rule, place) : NULL;
+    if (wrong || (type != list && rule->takes.size == 0)) return wrong;
+    luaL_checkstack(L, LUA_MINSTACK, NULL);
+    return (type == list ? check_items : check_fields)(L, rule, place);
 }
-
-void fsm_take_arguments(lua_State *L, int module)
-{
-    struct fsm *fsm = fsm_of(L);
-    struct slice name, fields;
-    uint32_t count = 0;
-    if (lua_getfield(L, module, "arguments") == LUA_TNIL) return;
-    buffer_clear(&fsm->types);
-    value_encode(L, -1, &fsm->types);
-    struct mp_reader reader = mp_reader_of(buffer_slice(&fsm->types));
-    bool good = read_names(&reader, &count);
-    for (; good && count > 0; count--) {
-        good = mp_read_string(&reader, &name) && mp_skip(&reader, &fields);
-        if (good) take_declaration(L, name, fields);
-    }
-    if (!good) luaL_error(L, "fsm.lua: `arguments` is a table of tables: { NAME = { ARGUMENT = \"integer\" } }");
-}
-
-/* ---- in a call ---- */
 
 bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls)
 {
@@ -168,87 +262,71 @@ bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls)
     return true;
 }
 
-/* Pushes a description of the value on top, for an error. */
-static const char *push_shown(lua_State *L)
-{
-    if (lua_type(L, -1) != LUA_TSTRING) return lua_pushfstring(L, "a %s", luaL_typename(L, -1));
-    struct slice text = value_text(L, -1), shown = {text.data, utf8_prefix_size(text, TEXT_SHOWN)};
-    if (!utf8_valid(text)) return lua_pushliteral(L, "these bytes");
-    return lua_pushfstring(L, "the text \"%s\"%s", value_push_text(L, shown), shown.size < text.size ? "..." : "");
-}
-
-/* Returns the error for an argument of the wrong type. The arguments are on top. */
-static const char *explain_type(lua_State *L, const struct fsm_function *function, const struct argument *argument)
-{
-    const char *text = value_push_text(L, argument->name);
-    lua_pushvalue(L, -1);
-    lua_rawget(L, -3);
-    const char *shown = push_shown(L);
-    return lua_pushfstring(L, "%s: the argument '%s' must be %s, not %s", value_push_text(L, function->name), text,
-                           argument->type->wanted, shown);
-}
-
-static const char *explain_unknown(lua_State *L, const struct fsm_function *function, const char *unknown)
-{
-    const char *name = value_push_text(L, function->name);
-    const size_t count = function->argument_count;
-    if (count == 0) return lua_pushfstring(L, "%s takes no arguments, and got '%s'", name, unknown);
-    luaL_Buffer list;
-    luaL_buffinit(L, &list);
-    for (size_t i = 0; i < count; i++) {
-        struct slice field = argument_at(fsm_of(L), function->first_argument + i)->name;
-        if (i > 0) luaL_addstring(&list, i + 1 == count ? " and " : ", ");
-        luaL_addlstring(&list, (const char *)field.data, field.size);
-    }
-    luaL_pushresult(&list);
-    return lua_pushfstring(L, "%s has no argument '%s': it takes %s", name, unknown, lua_tostring(L, -1));
-}
-
-static const struct argument *find_argument(const struct fsm *fsm, const struct fsm_function *function,
-                                            struct slice name)
-{
-    for (size_t i = 0; i < function->argument_count; i++) {
-        const struct argument *argument = argument_at(fsm, function->first_argument + i);
-        if (slice_equal(argument->name, name)) return argument;
-    }
-    return NULL;
-}
-
-/* Checks and converts the arguments on top. Returns what is wrong, or null. The order of the walk differs between
- * nodes, so it goes on after a mistake. */
-static const char *convert_all(lua_State *L, const struct fsm_function *function)
-{
-    const int arguments = lua_gettop(L);
-    const struct argument *wrong = NULL;
-    const char *unknown = NULL;
-    uint64_t given = 0;
-    for (lua_pushnil(L); lua_next(L, arguments); lua_settop(L, arguments + 1), given++) {
-        const bool named = lua_type(L, -2) == LUA_TSTRING;
-        const struct slice name = named ? value_text(L, -2) : slice_text("without a name");
-        const struct argument *argument = named ? find_argument(fsm_of(L), function, name) : NULL;
-        if (!argument) {
-            if (!unknown || strcmp((const char *)name.data, unknown) < 0) unknown = (const char *)name.data;
-        } else if (!argument->type->wanted || lua_type(L, -1) == argument->type->accepted) {
-            continue;
-        } else if (convert(L, argument->type)) {
-            lua_copy(L, -3, -2);
-            lua_rawset(L, arguments);
-        } else if (!wrong || argument < wrong) {
-            wrong = argument;
-        }
-    }
-    if (wrong) return explain_type(L, function, wrong);
-    budget_charge(L, given);
-    return unknown ? explain_unknown(L, function, unknown) : NULL;
-}
-
 const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function *function, struct slice bytes)
 {
-    if (!fsm_push_arguments(L, bytes, function->is_declared))
+    if (!fsm_push_arguments(L, bytes, function->rule != NULL))
         return "the arguments are malformed or nested too deep, or a key is not a string or an integer";
-    if (!function->is_declared) return NULL;
-    if (lua_istable(L, -1)) return convert_all(L, function);
+    if (!function->rule) return NULL;
+    if (lua_istable(L, -1)) return check_fields(L, function->rule, &(struct place){.name = function->name});
     const char *type = luaL_typename(L, -1);
     return lua_pushfstring(L, "%s takes named arguments, in a table, not a %s", value_push_text(L, function->name),
                            type);
+}
+
+/* ---- while the app loads ---- */
+
+static void add_rule(struct fsm *fsm, struct slice row)
+{
+    struct fsm_rule rule = {.type = types, .required = mp_is_true(row, "required")};
+    struct slice type;
+    (void)mp_get_string(row, "type", &type);
+    while (!slice_equal(type, slice_text(rule.type->name))) rule.type++;
+    (void)mp_get_string(row, "name", &rule.name);
+    (void)mp_get_string(row, "place", &rule.place);
+    (void)mp_get_string(row, "text", &rule.text);
+    (void)mp_get_string(row, "takes", &rule.takes);
+    (void)mp_map_get(row, "default", &rule.initial);
+    (void)mp_map_get(row, "one_of", &rule.one_of);
+    (void)mp_map_get(row, "min", &rule.min);
+    (void)mp_map_get(row, "max", &rule.max);
+    (void)mp_get_u64(row, "first", &rule.first);
+    (void)mp_get_u64(row, "count", &rule.count);
+    buffer_append(&fsm->arguments, &rule, sizeof rule);
+}
+
+/* A declaration holds for the command and for the query of its name. */
+static void assign_rule(lua_State *L, const struct fsm_rule *rule)
+{
+    struct fsm_function *command = fsm_find(&fsm_of(L)->commands, rule->name);
+    struct fsm_function *query = fsm_find(&fsm_of(L)->queries, rule->name);
+    if (command) command->rule = rule;
+    if (query) query->rule = rule;
+    if (command || query) return;
+    luaL_error(L, "fsm.lua: %s: there is no command and no query of that name", value_push_text(L, rule->place));
+}
+
+static void check_default(lua_State *L, const struct fsm_rule *rule)
+{
+    const struct place outer = {.name = rule->place};
+    push_declared(L, rule->initial);
+    const char *wrong = check(L, rule, &(struct place){&outer, slice_text("default"), 0});
+    if (wrong) luaL_error(L, "fsm.lua: %s", wrong);
+    lua_pop(L, 1);
+}
+
+void fsm_take_arguments(lua_State *L, int module)
+{
+    struct fsm *fsm = fsm_of(L);
+    if (lua_getfield(L, module, "arguments") == LUA_TNIL) return;
+    buffer_clear(&fsm->types);
+    fsm_encode_plain(L, lua_gettop(L), &fsm->types);
+    struct mp_reader rows;
+    struct slice row;
+    if (!fsm_convert("moonclave/arguments.lua", NULL, &fsm->types, &row)) luaL_error(L, "%s", value_push_text(L, row));
+    const uint32_t count = mp_get_array(buffer_slice(&fsm->types), "rules", &rows);
+    for (uint32_t i = 0; i < count && mp_skip(&rows, &row); i++) add_rule(fsm, row);
+    for (uint32_t i = 0; i < count; i++) {
+        if (i < rule_at(L, 0)->first) assign_rule(L, rule_at(L, i));
+        if (rule_at(L, i)->initial.size > 0) check_default(L, rule_at(L, i));
+    }
 }

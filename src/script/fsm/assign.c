@@ -108,11 +108,20 @@ static struct state_table *build(struct builder *builder, int at, unsigned level
     if (has_metatable && sandbox_is_handle(L, at)) return state_build(true);
     if (!lua_istable(L, at) || (has_metatable && !value_is_storable(L, at))) return NULL;
     enum value_tag tag = has_metatable ? value_tag_of(L, at) : VALUE_UNTAGGED;
+    if (has_metatable && tag == VALUE_UNTAGGED) tag = VALUE_ARRAY; /* It has the class of a list. */
+    if (has_metatable) builder->steps += fsm_class_steps(L, at);
+    if (has_metatable && builder->steps > builder->steps_max) return NULL;
     struct state_table *table = build_record(builder, at, tag);
     if (!table) table = build_keys(builder, at, tag, levels);
-    if (!table || add_bytes(builder, state_weight(table))) return table;
+    if (!table || add_bytes(builder, state_size(table))) return table;
     state_discard(table);
     return NULL;
+}
+
+static bool is_storable(lua_State *L, int at)
+{
+    budget_charge(L, fsm_class_steps(L, at));
+    return value_is_storable(L, at);
 }
 
 /* The builder has stopped at the first problem that it met, and another node may have met another one first. So this
@@ -124,7 +133,7 @@ static _Noreturn void raise_build_error(lua_State *L, int at, unsigned depth)
         .foreign = fsm_encode_handle,
         .depth = (int)depth - 1,
         .bytes_max = fsm->budget.block_max,
-        .accepts = value_is_storable,
+        .accepts = is_storable,
     };
     fsm_charge_refused(L, at);
     buffer_clear(&fsm->scratch);

@@ -5,26 +5,22 @@
 #include "script/fsm/internal.h"
 
 #include "base/msgpack/mp.h"
-#include "script/bundle.h"
 #include "script/library.h"
 #include "script/values.h"
 
 #define PARAMETER_TAKES_ARGUMENTS 2 /* f(state, command, ctx) */
 
-struct source {
-    struct fsm *fsm;
-    struct slice bundle;
-};
-
 /* Appends six values for each Lua function of a table in the registry: kind, name, file, first and last line, and the
  * name of its arguments parameter. */
-static void note_functions(lua_State *L, int functions, const char *kind)
+static void note_functions(lua_State *L, int functions, const char *kind, int wrapped)
 {
     struct buffer *out = &fsm_of(L)->places;
     lua_rawgeti(L, LUA_REGISTRYINDEX, functions);
     int table = lua_gettop(L);
     for (lua_pushnil(L); lua_next(L, table); lua_settop(L, table + 1)) {
         lua_Debug where;
+        lua_pushvalue(L, -1);
+        if (lua_rawget(L, wrapped) != LUA_TFUNCTION) lua_pop(L, 1);
         if (lua_iscfunction(L, -1)) continue;
         const char *parameter = lua_getlocal(L, NULL, PARAMETER_TAKES_ARGUMENTS);
         lua_getinfo(L, ">S", &where);
@@ -39,26 +35,25 @@ static void note_functions(lua_State *L, int functions, const char *kind)
 }
 
 /* fsm_about cannot ask the VM, which may be running in the background then. */
-void fsm_note_places(lua_State *L)
+void fsm_note_places(lua_State *L, int wrapped)
 {
-    note_functions(L, fsm_of(L)->command_table, "commands");
-    note_functions(L, fsm_of(L)->query_table, "queries");
+    note_functions(L, fsm_of(L)->command_table, "commands", wrapped);
+    note_functions(L, fsm_of(L)->query_table, "queries", wrapped);
 }
 
-/* find("commands" or "queries", name) -> the text of the function's file, its first and last line, the name of its
- * arguments parameter; nothing if the bundle does not have the file. The upvalue is a struct source. */
+/* find("commands" or "queries", name) -> the path of the function's file, its first and last line, the name of its
+ * arguments parameter; nothing if the function is not known. The upvalue is the struct fsm. */
 static int find(lua_State *reader)
 {
-    const struct source *source = lua_touserdata(reader, lua_upvalueindex(1));
-    struct mp_reader places = mp_reader_of(buffer_slice(&source->fsm->places));
-    struct slice kind, name, file, parameter, text;
+    const struct fsm *fsm = lua_touserdata(reader, lua_upvalueindex(1));
+    struct mp_reader places = mp_reader_of(buffer_slice(&fsm->places));
+    struct slice kind, name, file, parameter;
     int64_t first, last;
     while (mp_read_string(&places, &kind) && mp_read_string(&places, &name) && mp_read_string(&places, &file) &&
            mp_read_integer(&places, &first) && mp_read_integer(&places, &last) && mp_read_string(&places, &parameter)) {
         if (!slice_equal(kind, value_text(reader, 1)) || !slice_equal(name, value_text(reader, 2))) continue;
+        if (first <= 0) return 0;
         value_push_text(reader, file);
-        if (first <= 0 || !bundle_file(source->bundle, lua_tostring(reader, -1), &text)) return 0;
-        value_push_text(reader, text);
         lua_pushinteger(reader, first);
         lua_pushinteger(reader, last);
         if (parameter.size == 0) return 3;
@@ -68,20 +63,25 @@ static int find(lua_State *reader)
     return 0;
 }
 
-void fsm_about(struct fsm *fsm, struct slice bundle, struct buffer *out)
+void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct buffer *out)
 {
-    struct source source = {fsm, bundle};
+    struct slice files = {0};
     struct heap heap = {0};
     lua_State *reader = lua_newstate(heap_allocate, &heap); /* no limit: nothing raises */
     library_open_pure(reader, true);
     library_push(reader, "moonclave/api/about.lua");
-    lua_pushlightuserdata(reader, &source);
+    lua_pushlightuserdata(reader, fsm);
     lua_pushcclosure(reader, find, 1);
     value_push_object_function(reader);
-    lua_call(reader, 2, 1);
+    (void)mp_map_get(bundle, "files", &files);
+    value_push_bytes(reader, files);
+    lua_call(reader, 3, 1);
     value_push_bytes(reader, fsm_names(fsm));
-    value_push_bytes(reader, fsm_types(fsm));
-    lua_call(reader, 2, 1);
+    struct mp_reader types = mp_reader_of(fsm_types(fsm));
+    value_push_data(reader, &types);
+    value_push_bytes(reader, fsm_sql(fsm));
+    value_push_bytes(reader, api);
+    lua_call(reader, 4, 1);
     value_encode(reader, -1, out);
     lua_close(reader);
 }

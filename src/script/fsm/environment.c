@@ -9,6 +9,7 @@
 
 #include "script/library.h"
 #include "script/lua51/lua51.h"
+#include "script/pure.h"
 #include "script/ranges.h"
 #include "state/readers.h"
 
@@ -25,7 +26,7 @@ struct hint {
 
 /* What to write instead of a missing function. The first row that matches counts. */
 static const struct hint hints[] = {
-    {"os", "time, clock, date", "use ctx.time"},
+    {"os", "clock", "use ctx.time"},
     {"os", "getenv", "pass it in the app's config"},
     {"os", NULL, "a state machine has no world around it"},
     {"io", NULL, "a state machine touches no files"},
@@ -35,26 +36,30 @@ static const struct hint hints[] = {
     {"string", "dump", "code is replicated as text"},
     {"math", "randomseed", "math.random is seeded for every entry"},
     {"math", "log10, pow", "use x ^ y or math.log(x, 10)"},
-    {NULL, "print, warn", "use log(...)"},
+    {NULL, "warn", "use log(...)"},
     {NULL, "dofile, loadfile", "use require"},
-    {NULL, "loadstring", "use load"},
     {NULL, "collectgarbage", "memory is the host's business"},
-    {NULL, "unpack", "use table.unpack"},
 };
 
 /* ---- functions ---- */
 
 static int base_log(lua_State *L)
 {
-    fsm_log(fsm_of(L), value_join(L, sandbox_log_text));
+    fsm_log(fsm_of(L), library_log_text(L));
     return 0;
+}
+
+struct random *fsm_generator(lua_State *L)
+{
+    if (fsm_of(L)->is_pure) sandbox_raise(L, "math.random would differ in each replay: use flow:random");
+    if (state_reading) state_read_anything(); /* Each entry has another seed. */
+    return &fsm_of(L)->random;
 }
 
 /* Implements math.random and ctx.random, with the arguments of Lua's math.random. */
 int fsm_random(lua_State *L)
 {
-    struct random *random = &fsm_of(L)->random;
-    if (state_reading) state_read_anything(); /* Each entry has another seed. */
+    struct random *random = fsm_generator(L);
     int count = lua_gettop(L);
     if (count == 0) {
         lua_pushnumber(L, random_unit(random));
@@ -89,24 +94,32 @@ static int tag_array(lua_State *L)
     return tag_table(L, VALUE_ARRAY);
 }
 
+static struct buffer *scratch_of(lua_State *L)
+{
+    return &fsm_of(L)->scratch;
+}
+
 /* Modules run once, while the app loads: later they would run at different times on different nodes. */
 static int base_require(lua_State *L)
 {
     const struct fsm *fsm = fsm_of(L);
     bool loads = fsm->mode == FSM_LOADING && !frozen_is_closed(L);
-    struct slice source;
     const char *name = (const char *)sandbox_check_text(L, 1).data;
-    bool named = false;
-    for (const char *const *one = libraries; *one; one++) named |= strcmp(name, *one) == 0;
-    bool library = named && !library_find(L, fsm->bundle, name, &source);
-    if (library || strcmp(name, "moonclave") == 0) {
-        lua_getglobal(L, name);
-        return 1;
-    }
     if (loads && strcmp(name, "moonclave.lua51") == 0) lua51_provide(L, name);
     lua_settop(L, 1);
     return sandbox_require(L, fsm->bundle, fsm->modules,
-                           loads ? NULL : "while a command runs: require modules at the top of the file");
+                           loads ? NULL : "was not loaded with the app: require it at the top of fsm.lua");
+}
+
+/* A module that is missing or fails here is an error only for a command that requires it. */
+void fsm_require_ahead(lua_State *L)
+{
+    const struct buffer *names = budget_of(L)->required;
+    for (size_t at = 0; at < names->size; at += strlen((const char *)names->data + at) + 1, lua_pop(L, 1)) {
+        lua_pushcfunction(L, base_require);
+        lua_pushfstring(L, "%s", (const char *)names->data + at);
+        budget_rethrow(L, lua_pcall(L, 1, 1, 0));
+    }
 }
 
 /* Is a module of the app being loaded? This searches the stack: a counter would be wrong after pcall(require, ...). */
@@ -190,8 +203,9 @@ static void push_proxy(lua_State *L, const char *library)
 static void add_globals(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"copy", fsm_copy}, {"expire", fsm_expire},    {"expires", fsm_expires},
-        {"log", base_log},  {"require", base_require}, {NULL, NULL},
+        {"copy", fsm_copy}, {"expire", fsm_expire}, {"expires", fsm_expires},
+        {"log", base_log},  {"print", base_log},    {"require", base_require},
+        {NULL, NULL},
     };
     static const luaL_Reg tags[] = {{"object", tag_object}, {"array", tag_array}, {NULL, NULL}};
     int globals = lua_gettop(L);
@@ -202,12 +216,16 @@ static void add_globals(lua_State *L)
 
     luaL_getsubtable(L, globals, "moonclave");
     luaL_setfuncs(L, tags, 0);
+    luaL_setfuncs(L, fsm_control_functions, 0);
     value_push_null(L);
     lua_setfield(L, -2, "null");
 
     luaL_getsubtable(L, globals, "math");
     lua_pushcfunction(L, fsm_random);
     lua_setfield(L, -2, "random");
+
+    luaL_getsubtable(L, globals, "debug");
+    luaL_setfuncs(L, fsm_debug_functions, 0);
 
     luaL_getsubtable(L, globals, "package");
     lua_pushliteral(L, "/\n;\n?\n!\n-\n"); /* Libraries read the syntax of paths here. */
@@ -217,21 +235,30 @@ static void add_globals(lua_State *L)
 
 void fsm_open_environment(lua_State *L)
 {
+    static const struct pure_host host = {.scratch = scratch_of, .encode = fsm_encode_charged, .is_replicated = true};
     value_name_null(L);
     sandbox_push_globals(L);
     add_globals(L);
     int globals = lua_gettop(L);
-    for (const char *const *name = libraries; *name; name++, lua_settop(L, globals)) {
+    lua_pushvalue(L, globals);
+    lua_rawseti(L, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS); /* The proxy replaces them below. */
+    lua_newtable(L);
+    pure_modules(L, &host);
+    lua_getfield(L, -1, "os");
+    lua_setfield(L, globals, "os");
+    for (const char *const *name = libraries; *name; name++, lua_settop(L, globals + 1)) {
         luaL_getsubtable(L, globals, *name);
         push_proxy(L, *name);
+        lua_pushvalue(L, -1);
         lua_setfield(L, globals, *name);
+        lua_setfield(L, globals + 1, *name); /* As in Lua, the libraries are modules that have been loaded. */
     }
+    fsm_of(L)->modules = luaL_ref(L, LUA_REGISTRYINDEX);
     push_proxy(L, NULL);
     lua_pushvalue(L, -1);
     lua_setfield(L, globals, "_G");
     lua_rawseti(L, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS);
-    lua_newtable(L);
-    fsm_of(L)->modules = luaL_ref(L, LUA_REGISTRYINDEX);
+    library_open_log(L);
     lua_pop(L, 1);
 }
 

@@ -8,12 +8,14 @@
 #include "base/error.h"
 #include "base/msgpack/mp.h"
 #include "base/types/limits.h"
+#include "script/values.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
 #define TRACE_LEVELS_MAX 20
+#define FRAME_STEPS      50
 
 /* Writes a frame as luaL_traceback does, but does not search the loaded modules for function names: their order differs
  * between nodes. */
@@ -38,20 +40,59 @@ static void trace_frame(struct buffer *out, lua_State *L, lua_Debug *frame)
     }
 }
 
-/* The message handler: writes the innermost frames and returns the error unchanged. Frame 0 is this function, and the
- * last two are C functions of the VM. */
+/* Writes the frames from a level on. The outermost frame belongs to the VM, and is left out. */
+static void trace_frames(struct buffer *out, lua_State *L, int first)
+{
+    lua_Debug frame, outer;
+    buffer_clear(out);
+    for (int level = first; level < first + TRACE_LEVELS_MAX && lua_getstack(L, level + 1, &outer); level++) {
+        if (lua_getstack(L, level, &frame)) trace_frame(out, L, &frame);
+    }
+}
+
 int fsm_trace(lua_State *L)
 {
-    struct fsm *fsm = fsm_of(L);
-    lua_Debug frame;
-    buffer_clear(&fsm->traceback);
-    for (int level = 1; level <= TRACE_LEVELS_MAX && lua_getstack(L, level, &frame); level++) {
-        lua_Debug outer;
-        if (!lua_getstack(L, level + 1, &outer)) break; /* The outermost frame belongs to the VM. */
-        trace_frame(&fsm->traceback, L, &frame);
-    }
+    trace_frames(&fsm_of(L)->traceback, L, 1);
+    if (fsm_of(L)->budget.until_tick > 0) fsm_watch_error(fsm_of(L));
     return 1;
 }
+
+/* Returns a level of the stack that a script has named, and charges for so many walks to it. */
+static int charge_level(lua_State *L, lua_Integer level, uint64_t walks)
+{
+    if (level < 0 || level > INT16_MAX) level = INT16_MAX; /* No stack is so deep. */
+    budget_charge(L, walks * (FRAME_STEPS + (uint64_t)level));
+    return (int)level;
+}
+
+static int debug_traceback(lua_State *L)
+{
+    trace_frames(&fsm_of(L)->scratch, L, charge_level(L, luaL_optinteger(L, 2, 1), 2 * TRACE_LEVELS_MAX));
+    lua_settop(L, 1);
+    if (lua_type(L, 1) != LUA_TSTRING && !lua_isnil(L, 1)) return 1;
+    lua_pushstring(L, lua_isnil(L, 1) ? "stack traceback:" : "\nstack traceback:");
+    value_push_text(L, buffer_slice(&fsm_of(L)->scratch));
+    lua_concat(L, lua_isnil(L, 1) ? 2 : 3);
+    return 1;
+}
+
+/* It gives only the position. With `func`, a script could call the VM's own functions. */
+static int debug_getinfo(lua_State *L)
+{
+    lua_Debug frame;
+    int level = charge_level(L, luaL_checkinteger(L, 1), 1);
+    lua_pushnil(L);
+    if (!lua_getstack(L, level, &frame)) return 1;
+    lua_getinfo(L, "Sl", &frame);
+    lua_createtable(L, 0, 2);
+    lua_pushfstring(L, "%s", frame.short_src);
+    lua_setfield(L, -2, "short_src");
+    lua_pushinteger(L, frame.currentline);
+    lua_setfield(L, -2, "currentline");
+    return 1;
+}
+
+const luaL_Reg fsm_debug_functions[] = {{"getinfo", debug_getinfo}, {"traceback", debug_traceback}, {NULL, NULL}};
 
 static const char *error_field(lua_State *L, int at, const char *name)
 {
@@ -59,6 +100,13 @@ static const char *error_field(lua_State *L, int at, const char *name)
     if (lua_rawget(L, at) == LUA_TSTRING) return lua_tostring(L, -1);
     lua_pop(L, 1);
     return NULL;
+}
+
+/* Returns what to add to a message of Lua. */
+static const char *hint_for(const struct fsm *fsm, const char *message)
+{
+    bool lacks_use = !fsm->loaded && strstr(message, "attempt to call a nil value (field 'use')");
+    return lacks_use ? ". For fsm.use, begin with: local fsm = require \"moonclave.app\" { version = 1 }" : "";
 }
 
 /* This calls no Lua function, because the VM may be at its limits. */
@@ -74,7 +122,7 @@ const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
         if (!message && lua_istable(L, -1)) message = error_field(L, lua_gettop(L), "message");
         if (!message && lua_istable(L, -1)) message = error_field(L, lua_gettop(L), "code");
         if (!message) message = lua_istable(L, -1) ? "(error object is a table)" : "(error object is not a string)";
-        snprintf(text, FSM_MESSAGE_MAX, "%s", message);
+        snprintf(text, FSM_MESSAGE_MAX, "%s%s", message, hint_for(fsm, message));
         break;
     case BUDGET_MEMORY:
         snprintf(text, FSM_MESSAGE_MAX, "more than %" PRIu64 " bytes of memory (%s_memory_max)", budget->memory_max,
@@ -143,7 +191,8 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
  * It is checked after a command, a migrate or an init, because only then the size is final. If the state is above the
  * limit and larger than before, the transaction is rolled back. So commands that delete, or replace a value by one of
  * the same size, still work, also after the limit was lowered below the size of the state. An entry with no_growth
- * is treated as if the state were above the limit, unless its command overdraws and the disks still allow that.
+ * is treated as if the state were above the limit, unless its command overdraws and the disks still allow that. Such an
+ * entry cannot put rows into SQL tables either.
  *
  * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may add at most
  * state_bytes_max, and at most its own memory limit, whatever it deletes. This rule applies only if there is a limit.
@@ -155,8 +204,8 @@ static bool exceeds_limit(const struct fsm *fsm)
     return max > 0 && bytes > max && bytes - max > max / 100 * fsm->overdraft_percent;
 }
 
-/* The keys after a gap in a list weigh more. A full state allows that weight to a command that only deletes. In return,
- * a command that closes the gap cannot spend the weight on other data. */
+/* The keys after a gap in a list count more. A full state allows those bytes to a command that only deletes. In return,
+ * a command that closes the gap cannot spend them on other data. */
 static bool has_grown(const struct state *state, uint64_t before)
 {
     const int64_t growth = (int64_t)(state_bytes(state) - before);
@@ -165,8 +214,10 @@ static bool has_grown(const struct state *state, uint64_t before)
 
 bool fsm_is_full(const struct fsm *fsm, uint64_t before)
 {
-    if (!has_grown(fsm->state, before)) return false;
-    return exceeds_limit(fsm) || (fsm->entry.no_growth && (fsm->overdraft_percent == 0 || fsm->entry.overdrawn));
+    const bool grown = has_grown(fsm->state, before);
+    if (!grown && fsm->rows.puts == 0) return false;
+    return (grown && exceeds_limit(fsm)) ||
+           (fsm->entry.no_growth && (fsm->overdraft_percent == 0 || fsm->entry.overdrawn));
 }
 
 int fsm_overdraw(lua_State *L)
@@ -187,6 +238,9 @@ const char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX])
         snprintf(text, FSM_MESSAGE_MAX,
                  "more than state_bytes_max, %" PRIu64 " bytes, would be added at once: nothing was changed. %s",
                  bytes_max, advice);
+    else if (fsm->rows.puts > 0 && fsm->entry.no_growth)
+        snprintf(text, FSM_MESSAGE_MAX, "a node's disk has no space for more rows: nothing was changed. %s",
+                 limit_way_out(LIMIT_DISK));
     else if (!exceeds_limit(fsm))
         snprintf(text, FSM_MESSAGE_MAX,
                  "the state would grow, and a node's disk has no space for a larger snapshot: nothing was changed. %s",

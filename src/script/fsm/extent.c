@@ -7,6 +7,7 @@
 
 #include "base/msgpack/mp.h"
 #include "script/sandbox/write_guards/census.h"
+#include "script/values.h"
 #include "state/readers.h"
 
 #define BYTES_MAX ((uint64_t)1 << 40) /* This is above every limit. Larger sums are cut to it. */
@@ -77,10 +78,19 @@ static void price_handle(struct price *price, int at, int depth)
     }
 }
 
+uint64_t fsm_class_steps(lua_State *L, int at)
+{
+    const int type = luaL_getmetafield(L, at, "__index");
+    const uint64_t fields = type == LUA_TTABLE ? (uint64_t)value_count_keys(L, lua_gettop(L)) : 0;
+    if (type != LUA_TNIL) lua_pop(L, 1);
+    return fields * FSM_ITEM_STEPS;
+}
+
 static void price_table(struct price *price, int at, int depth)
 {
     lua_State *L = price->L;
     int top = lua_gettop(L);
+    price->steps += fsm_class_steps(L, at);
     for (lua_pushnil(L); price->steps <= price->steps_max && lua_next(L, at); lua_pop(L, 1)) {
         price->steps += FSM_ITEM_STEPS + (lua_type(L, -2) == LUA_TSTRING ? lua_rawlen(L, -2) / BYTES_PER_STEP : 0);
         price_value(price, top + 2, depth + 1);
@@ -116,6 +126,25 @@ void fsm_charge_refused(lua_State *L, int at)
     budget_interrupt(budget);
 }
 
+/* Runs in protected mode. Its arguments are a value and the buffer that gets its bytes. */
+static int encode_protected(lua_State *L)
+{
+    fsm_encode_plain(L, 1, lua_touserdata(L, 2));
+    return 0;
+}
+
+void fsm_encode_charged(lua_State *L, int at, struct buffer *out)
+{
+    lua_pushcfunction(L, encode_protected);
+    lua_pushvalue(L, at);
+    lua_pushlightuserdata(L, out);
+    int status = lua_pcall(L, 2, 0, 0);
+    budget_rethrow(L, status);
+    if (status == LUA_OK) return;
+    fsm_charge_refused(L, at);
+    sandbox_raise(L, lua_tostring(L, -1));
+}
+
 /* ---- copies ---- */
 
 struct extent {
@@ -142,7 +171,7 @@ static struct extent measure_table(lua_State *L, int at, int known, int depth)
     return extent;
 }
 
-/* A part of the state without links counts as it does for state_bytes_max. */
+/* A part of the state without links counts by its weight. */
 static struct extent measure_stored(const struct state_table *table)
 {
     if (state_reading) state_read_deep(table);

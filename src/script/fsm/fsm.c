@@ -8,9 +8,11 @@
 #include "script/fsm/internal.h"
 
 #include "base/types/batch.h"
+#include "base/types/import.h"
 #include "base/log.h"
 #include "base/memory.h"
 #include "base/types/request.h"
+#include "base/types/select.h"
 #include "script/bundle.h"
 #include "script/sandbox/math.h"
 #include "script/values.h"
@@ -29,17 +31,29 @@ static int push_of_entry(lua_State *L, uint64_t value)
     return 1;
 }
 
+/* Each access makes a copy, so a script cannot change who its caller is. */
+static int push_user(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    fsm->seen |= MACHINE_USER;
+    if (fsm->user.size == 0) return 0;
+    budget_charge(L, fsm->user.size);
+    return fsm_push_arguments(L, fsm->user, false) ? 1 : sandbox_raise(L, "the user of this call is not valid");
+}
+
 static int context_index(lua_State *L)
 {
     const struct machine_entry *entry = &fsm_of(L)->entry;
     const char *name = lua_type(L, 2) == LUA_TSTRING ? lua_tostring(L, 2) : "";
     if (strcmp(name, "index") == 0) return push_of_entry(L, entry->index + entry->fence_offset);
     if (strcmp(name, "time") == 0) {
-        fsm_of(L)->saw_time = true;
+        fsm_of(L)->seen |= MACHINE_TIME;
         return push_of_entry(L, entry->time_ms);
     }
     if (strcmp(name, "term") == 0) return push_of_entry(L, entry->term + entry->fence_offset);
     if (strcmp(name, "session") == 0) return push_of_entry(L, entry->session);
+    if (strcmp(name, "user") == 0) return push_user(L);
+    if (strcmp(name, "sql") == 0) return rows_push_functions(L);
     if (strcmp(name, "denied") == 0) return fsm_push_denied(L);
     if (strcmp(name, "publish") == 0) {
         lua_pushcfunction(L, fsm_publish);
@@ -96,8 +110,8 @@ static void open_fsm(struct fsm *fsm)
 
 struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text), void *log_context)
 {
-    static const int categories[] = {LC_COLLATE, LC_CTYPE, LC_NUMERIC}; /* Lua's strings and numbers depend on these */
-    for (size_t i = 0; i < 3; i++) assert(strcmp(setlocale(categories[i], NULL), "C") == 0);
+    static const int categories[] = {LC_COLLATE, LC_CTYPE, LC_NUMERIC, LC_TIME}; /* Scripts depend on these. */
+    for (size_t i = 0; i < 4; i++) assert(strcmp(setlocale(categories[i], NULL), "C") == 0);
     struct fsm *fsm = memory_zero(1, sizeof *fsm);
     fsm->log = log;
     fsm->log_context = log_context;
@@ -112,6 +126,8 @@ static void close_fsm(struct fsm *fsm)
     fsm->restore = NULL;
     if (fsm->snapshot) state_snapshot_end(fsm->snapshot);
     fsm->snapshot = NULL;
+    buffer_deinit(&fsm->rows.changes);
+    fsm->rows = (struct fsm_rows){0};
     lua_close(fsm->L);
     state_free(fsm->state);
 }
@@ -134,6 +150,8 @@ void fsm_free(struct fsm *fsm)
     buffer_deinit(&fsm->traceback);
     buffer_deinit(&fsm->names);
     buffer_deinit(&fsm->types);
+    buffer_deinit(&fsm->sql);
+    buffer_deinit(&fsm->tables);
     buffer_deinit(&fsm->redis);
     buffer_deinit(&fsm->published);
     buffer_deinit(&fsm->unsent);
@@ -183,6 +201,12 @@ void fsm_set_limits(struct fsm *fsm, const struct settings *settings)
 
 /* ---- one protected call ---- */
 
+static bool is_plain(lua_State *L, int at)
+{
+    budget_charge(L, fsm_class_steps(L, at));
+    return value_is_plain(L, at);
+}
+
 void fsm_encode_plain(lua_State *L, int at, struct buffer *out)
 {
     struct fsm *fsm = fsm_of(L);
@@ -190,7 +214,7 @@ void fsm_encode_plain(lua_State *L, int at, struct buffer *out)
     struct value_rules rules = {
         .foreign = fsm_encode_handle,
         .bytes_max = before + fsm->budget.block_max,
-        .accepts = value_is_plain,
+        .accepts = is_plain,
     };
     value_encode_with(L, at, out, &rules);
     budget_charge_bytes(L, out->size - before);
@@ -225,6 +249,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
     buffer_clear(&fsm->traceback);
     budget_begin(&fsm->budget);
     fsm->mode = mode;
+    if (fsm_watcher) fsm_watch_begin(fsm, call);
     lua_pushcfunction(L, fsm_trace);
     lua_pushcfunction(L, function);
     lua_pushlightuserdata(L, call);
@@ -238,10 +263,12 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
         status = lua_pcall(L, 2, 0, 0); /* The message handler would replace the script's traceback. */
     }
     numbers_use(outer);
+    if (fsm->budget.until_tick > 0) fsm_watch_end(fsm);
     budget_finish(&fsm->budget, status);
     fsm->mode = FSM_IDLE;
-    fsm->denied = (struct slice){0};
+    fsm->denied = fsm->user = (struct slice){0};
     fsm_end_handles(fsm);
+    if (fsm->budget.has_lazy_fields) frozen_end_lazy_fields(L);
     if (fsm->logged.size > 0) fsm_end_log(fsm, fsm->budget.stop != BUDGET_INTERRUPTED);
     if (fsm->budget.exhausted) return ERROR_INTERNAL;
     if (fsm->budget.stop == BUDGET_INTERRUPTED) return ERROR_TIMEOUT;
@@ -262,8 +289,13 @@ static int run_named(lua_State *L)
     struct fsm *fsm = call->fsm;
     bool query = fsm->mode == FSM_QUERY;
     fsm->denied = call->denied;
-    const struct fsm_function *function = fsm_find(query ? &fsm->queries : &fsm->commands, call->name);
+    fsm->user = call->user;
+    const struct fsm_function *function = call->function = fsm_find(query ? &fsm->queries : &fsm->commands, call->name);
     if (!fsm->loaded || !function) {
+        if (query && !call->has_database && slice_equal(call->name, slice_text(SELECT_NAME))) {
+            const char *wrong = fsm_select_ad_hoc(L, call);
+            return wrong ? refuse(call, ERROR_BAD_REQUEST, wrong) : 0;
+        }
         lua_pushfstring(L, "the app has no %s '%s'", query ? "query" : "command", value_push_text(L, call->name));
         return refuse(call, ERROR_NO_SUCH_COMMAND, lua_tostring(L, -1));
     }
@@ -293,6 +325,15 @@ static void begin_entry(struct fsm *fsm, const struct machine_entry *entry)
     random_init(&fsm->random, entry->seed);
 }
 
+void fsm_end_transaction(struct fsm *fsm, bool commits)
+{
+    if (rows_are_pending(fsm)) rows_end(fsm, commits);
+    if (commits)
+        state_commit(fsm->state);
+    else
+        state_rollback(fsm->state);
+}
+
 static void machine_configure(void *context, const struct settings *settings)
 {
     fsm_set_limits(context, settings);
@@ -306,6 +347,7 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     if (code) return code;
     begin_entry(fsm, entry);
     fsm->bundle = bundle;
+    fsm->budget.required = &(struct buffer){0};
     struct fsm_call call = {.fsm = fsm, .config = config};
     const uint64_t work_max = fsm->budget.work_max;
     fsm->budget.work_max = 0; /* Restoring a snapshot loads the code in the foreground, and cannot be repeated. */
@@ -313,24 +355,26 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     code = fsm_run(fsm, fsm_load_app, &call, FSM_LOADING);
     fsm->budget.work_max = work_max;
     fsm->bundle = (struct slice){0};
+    buffer_deinit(fsm->budget.required);
+    fsm->budget.required = NULL;
+    fsm_end_transaction(fsm, code == ERROR_OK);
     if (code) {
-        state_rollback(fsm->state);
         char text[FSM_MESSAGE_MAX];
         return error_set(error, code == ERROR_COMMAND_FAILED ? ERROR_SCRIPT : code, "%s", fsm_failure_text(fsm, text));
     }
-    state_commit(fsm->state);
     fsm->loaded = true;
     return ERROR_OK;
 }
 
-/* Reads the msgpack array [name, arguments], or returns false. fsm_push_arguments checks the arguments' bytes. */
+/* Reads the msgpack array [name, arguments, user], or returns false. fsm_push_arguments checks the values' bytes. */
 static bool read_body(struct slice body, struct fsm_call *call)
 {
     struct mp_reader reader = mp_reader_of(body);
     uint32_t count;
     if (!mp_read_array(&reader, &count) || !mp_read_string(&reader, &call->name)) return false;
-    call->arguments = slice_of(reader.at, (size_t)(reader.end - reader.at));
-    return count == (call->arguments.size > 0 ? 2 : 1);
+    if (count == 3) call_split(body, &call->user);
+    call->arguments = slice_of(reader.at, (size_t)(reader.end - reader.at) - call->user.size);
+    return count == 1u + (call->arguments.size > 0) + (call->user.size > 0);
 }
 
 /* Logs one line, in the same form as a handler's failure, because `moonclave dev` reads both. */
@@ -360,11 +404,22 @@ static void record_peaks(struct fsm *fsm, uint64_t result_bytes)
     if (result_bytes > peaks->result_bytes) peaks->result_bytes = result_bytes;
 }
 
+/* An interrupted call has taken time, but has no outcome. It is counted when its repetition ends. */
+static void count_call(const struct fsm_call *call, uint64_t began_ns, enum error_code code)
+{
+    const bool refused = code == ERROR_REJECTED || code == ERROR_BAD_REQUEST;
+    if (call->function && code == ERROR_TIMEOUT)
+        stats_add(&call->function->stats, STAT_TIME_NS, budget_clock_ns(CLOCK_MONOTONIC) - began_ns);
+    else if (call->function)
+        stats_count(&call->function->stats, budget_clock_ns(CLOCK_MONOTONIC) - began_ns, code != ERROR_OK && !refused,
+                    refused);
+}
+
 static enum error_code run_call(struct fsm_call *call, enum fsm_mode mode)
 {
     struct fsm *fsm = call->fsm;
     size_t before = call->reply->size;
-    enum error_code code = fsm_run(fsm, run_named, call, mode);
+    enum error_code code = fsm_run(fsm, call->run ? call->run : run_named, call, mode);
     if (code == ERROR_OK) record_peaks(fsm, call->reply->size - before);
     if (code == ERROR_TIMEOUT) call->reply->size = before;
     if (code == ERROR_COMMAND_FAILED || code == ERROR_INTERNAL) {
@@ -379,8 +434,12 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
 {
     struct fsm *fsm = call->fsm;
     size_t reply_start = call->reply->size;
+    const uint64_t began_ns = budget_clock_ns(CLOCK_MONOTONIC);
     state_begin(fsm->state);
     enum error_code code = run_call(call, FSM_COMMAND);
+    const uint64_t steps = fsm->budget.steps_max - (uint64_t)fsm->budget.steps_left;
+    if (call->function && (fsm->heaviest.index != fsm->entry.index || steps > fsm->heaviest.steps))
+        fsm->heaviest = (struct fsm_heaviest){fsm->entry.index, steps, call->function->name};
     bool stopped = code == ERROR_COMMAND_FAILED && fsm->budget.stop == BUDGET_STATE;
     if (stopped || (code == ERROR_OK && fsm_is_full(fsm, before))) {
         char text[FSM_MESSAGE_MAX];
@@ -388,19 +447,19 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
         call->reply->size = reply_start;
         reply_write_error(call->reply, code, fsm_full_text(fsm, text));
     }
-    if (code)
-        state_rollback(fsm->state);
-    else
-        state_commit(fsm->state);
+    fsm_end_transaction(fsm, code == ERROR_OK);
     fsm->overdraft_percent = 0;
     if (fsm->published.size > 0) fsm_end_published(fsm, code == ERROR_OK);
+    count_call(call, began_ns, code);
     state_pack(fsm->state, RECORDS_UNPACKED);
     return code;
 }
 
 enum error_code fsm_call_query(struct fsm_call *call)
 {
+    const uint64_t began_ns = budget_clock_ns(CLOCK_MONOTONIC);
     enum error_code code = run_call(call, FSM_QUERY);
+    count_call(call, began_ns, code);
     state_pack(call->fsm->state, RECORDS_UNPACKED);
     return code;
 }
@@ -415,6 +474,8 @@ static enum error_code call_body(struct fsm *fsm, struct slice body, const uint6
         code = fsm_batch(fsm, body, before != NULL, reply);
     else if (read_body(body, &call))
         code = before ? fsm_call_command(&call, *before) : fsm_call_query(&call);
+    else if (before && import_is(body))
+        code = fsm_import(fsm, body, *before, reply);
     else
         reply_write_error(reply, code, "a request is the msgpack array [name, arguments]");
     if (fsm_in_background(fsm)) budget_collect(&fsm->budget); /* or the next call would, in the foreground */
@@ -440,7 +501,8 @@ static enum error_code machine_query(void *context, struct slice body, struct bu
 {
     struct fsm *fsm = context;
     random_init(&fsm->random, fsm->entry.seed);
-    fsm->saw_time = false;
+    fsm->seen = 0;
+    fsm->selects = false;
     return call_body(fsm, body, NULL, reply);
 }
 
@@ -467,6 +529,12 @@ static struct machine_peaks machine_take_peaks(void *context)
     return peaks;
 }
 
+static struct slice machine_heaviest(void *context, uint64_t index)
+{
+    const struct fsm *fsm = context;
+    return fsm->heaviest.index == index ? fsm->heaviest.name : slice_text("");
+}
+
 static const struct state *machine_state(void *context)
 {
     return fsm_state(context);
@@ -489,11 +557,14 @@ void fsm_machine(struct fsm *fsm, struct machine *machine)
         .encode = machine_encode,
         .bytes = machine_bytes,
         .take_peaks = machine_take_peaks,
+        .heaviest = machine_heaviest,
         .state = machine_state,
     };
     fsm_machine_snapshots(machine);
     fsm_machine_upgrade(machine);
     fsm_machine_timers(machine);
+    fsm_machine_rows(machine);
+    fsm_machine_selects(machine);
 }
 
 enum error_code fsm_check(struct slice bundle, struct slice config, const struct settings *settings,

@@ -7,9 +7,11 @@
 
 #include "base/types/machine.h"
 #include "base/types/settings.h"
+#include "base/types/stats.h"
 #include "script/sandbox/write_guards/self_test.h"
 
 struct fsm;
+struct lua_State;
 struct state;
 
 /* `log` receives the lines of the script's log(...); may be null. Settings used: command_steps_max, command_memory_max,
@@ -29,13 +31,20 @@ bool fsm_has_command(const struct fsm *fsm, struct slice name);
 bool fsm_has_query(const struct fsm *fsm, struct slice name);
 /* Returns the sorted names as one msgpack map {"commands": [...], "queries": [...]}, borrowed until the next call. */
 struct slice fsm_names(const struct fsm *fsm);
-/* Returns the declared arguments as {NAME: {ARGUMENT: "integer"}}. A command that is not listed takes any. */
+/* Returns the declared arguments as {NAME: {ARGUMENT: {"type": ...}}}. A command that is not listed takes any. */
 struct slice fsm_types(const struct fsm *fsm);
+/* Returns fsm.sql as {"queries": {NAME: its SELECT}, "tables": the schema of base/types/rows.h}, or nothing if the app
+ * has none. */
+struct slice fsm_sql(const struct fsm *fsm);
+/* Visits each command and query, with its calls since the app was loaded. */
+void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context);
 
 /* Appends the names, the types, and what the source in `bundle` says about them, as {"about": {"command": {NAME: its
  * comment}, "query": ...}, "arguments": {"command": {NAME: [the fields it reads]}, "query": ...}, "commands": [...],
- * "queries": [...], "types": as fsm_types}. Runs no code of the app. */
-void fsm_about(struct fsm *fsm, struct slice bundle, struct buffer *out);
+ * "queries": [...], "sql"?: as fsm_sql, "types": as fsm_types, "workflows"?: {"modules": [NAME], "lines":
+ * {"FILE:LINE": text}}}. Leaves out the names that are internal by `api`, which is from outline_report. Runs no code
+ * of the app. */
+void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct buffer *out);
 
 #define FSM_REDIS_NAME_MAX 32 /* with the final zero */
 struct fsm_redis {
@@ -60,15 +69,27 @@ void fsm_subscribe(struct fsm *fsm, const struct fsm_subscriber *subscriber); /*
 
 /* Returns the state, which is valid until the next call of the machine: a snapshot or an upgrade may replace it. */
 const struct state *fsm_state(const struct fsm *fsm);
+/* Counts the keys of the table with this name in the state's root, and the expiries within it. O(log n). */
+struct fsm_key_counts {
+    uint64_t keys, expiries;
+};
+struct fsm_key_counts fsm_count_keys(struct fsm *fsm, const char *name);
 
 /* Returns the traceback of the last call's error (load, upgrade, apply, query): a line for each frame, the innermost
  * first. It is borrowed until the next call, and empty if no script raised the error. */
 struct slice fsm_traceback(const struct fsm *fsm);
 
+/* Adds `watch`, `inside` and `lines` (lua/moonclave/watch/README.md) to the table on top of a tool's Lua state. */
+void fsm_watch_functions(struct lua_State *L);
+
 /* For tests: from the VM's nth allocation on (1: the next; 0: never) the system has no memory for it. */
 void fsm_fail_allocation(struct fsm *fsm, uint64_t nth);
 /* Has the system refused memory to the VM? Every call since then answers INTERNAL. */
 bool fsm_exhausted(const struct fsm *fsm);
+
+/* Loads another app in a temporary VM, with the settings and the pace of `fsm`, and appends what fsm_sql gives for it.
+ * SCRIPT: it does not load. TIMEOUT: it was interrupted. */
+enum error_code fsm_sql_of(const struct fsm *fsm, struct slice bundle, struct buffer *out);
 
 /* Loads the app in a temporary VM and makes its first state from config: `start` does this before it opens anything.
  * SCRIPT with file, line and reason. */

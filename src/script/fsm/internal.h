@@ -32,12 +32,20 @@ struct fsm_postponed {
     uint64_t bytes; /* The size of the state before the timer was taken from the queue. */
 };
 
+/* The changes of SQL tables (base/types/rows.h) that the entry at `index` has made. */
+struct fsm_rows {
+    uint64_t index;
+    struct buffer changes;
+    size_t committed_size;         /* The changes after so many bytes belong to the open transaction. */
+    uint64_t committed_puts, puts; /* The rows of the entry's earlier transactions, and of the open one. */
+};
+
 /* A command or a query of the app. */
 struct fsm_function {
-    struct slice name;                     /* borrowed from fsm->names; must be the first field, for fsm_find */
-    int reference;                         /* in the registry */
-    bool is_declared;                      /* It has a row in fsm.arguments. */
-    size_t first_argument, argument_count; /* Its part of fsm->arguments. */
+    struct slice name;           /* borrowed from fsm->names; must be the first field, for fsm_find */
+    int reference;               /* in the registry */
+    const struct fsm_rule *rule; /* for its arguments, within fsm->arguments; null: none are declared */
+    struct stats stats;
 };
 
 struct fsm_functions {
@@ -56,20 +64,29 @@ struct fsm {
     uint64_t stage_bytes_max;        /* The state_bytes_max of that restore. */
     struct fsm *successor;           /* The VM that takes over when the call in the background has ended, or null. */
     struct fsm_postponed postponed;
+    struct fsm_rows rows;
     bool migrating;
+    bool is_assembled;      /* The app has modules. Its `migrate` then runs in each upgrade. */
+    bool is_pure;           /* moonclave.pure is on. */
     struct state *replaced; /* An old state that is being freed piece by piece, or null. */
     enum fsm_mode mode;
     bool loaded;
     struct machine_entry entry; /* The entry that is being applied, or was applied last. */
     struct machine_peaks peaks;
+    struct fsm_heaviest { /* The command that has taken the most steps for the entry at `index`. */
+        uint64_t index, steps;
+        struct slice name;
+    } heaviest;
     struct random random;
     struct slice bundle;     /* The bundle, while it is being loaded. */
     struct buffer scratch;   /* A temporary buffer, which a Lua error cannot leak. */
     struct buffer traceback; /* The traceback of the last error. */
     struct buffer names;     /* What fsm_names returns. */
     struct fsm_functions commands, queries;
-    struct buffer arguments; /* An array of all declared arguments (arguments.c). */
-    struct buffer types;     /* What fsm_types returns. */
+    struct buffer arguments; /* The rules for all declared arguments (arguments.c). */
+    struct buffer types;     /* What lua/moonclave/arguments.lua has returned, or nothing. */
+    struct buffer sql;       /* What fsm_sql returns. */
+    struct buffer tables;    /* The SQL tables, as rows.c keeps them. */
     struct buffer redis;     /* What fsm_redis_rows returns. */
     struct buffer published; /* The channels and messages of the running command, as msgpack. */
     struct buffer unsent;    /* The same of committed commands, until the call in the background has ended. */
@@ -77,6 +94,7 @@ struct fsm {
     struct buffer places;    /* Where the commands and queries are defined (describe.c). */
     const struct fsm_subscriber *subscriber;
     struct slice denied; /* The running call's ctx.denied. */
+    struct slice user;   /* The running call's ctx.user. */
     struct fsm_handle *handles;
     uint32_t handle_count;
     size_t handle_capacity;
@@ -86,7 +104,8 @@ struct fsm {
     struct buffer fired;         /* The stored bytes of that timer. */
     uint64_t reads;              /* The values that were read from the state since the last batch began. */
     uint64_t overdraft_percent;  /* What the running command has given to ctx.overdraw, or 0. */
-    bool saw_time;               /* ctx.time was read since the last query began */
+    unsigned seen;               /* The fields of ctx that were read since the last query began (machine_seen). */
+    bool selects;                /* The reply of the last query is a SELECT. */
     struct buffer path, carried; /* Temporary buffers of expiry.c. */
     struct state_table *detached; /* The expiries of tables that are outside the tree, or null. */
     /* References in the registry; 0: none. */
@@ -108,11 +127,14 @@ struct fsm_call {
     struct slice name;
     struct slice arguments;     /* one msgpack value, or empty */
     const struct slice *config; /* For loading; null: init is not called. */
+    lua_CFunction run;          /* If not null, this runs instead of the app's function of that name. */
     bool has_database;          /* In a batch, the function gets `database` as a fourth parameter. */
     int64_t database;
     struct slice denied; /* for ctx.denied: one msgpack value, or empty */
+    struct slice user;   /* for ctx.user: the same */
     struct buffer *reply;
     enum error_code code;
+    struct fsm_function *function; /* of that name, once it is found */
 };
 
 /* ---- fsm.c ---- */
@@ -129,6 +151,7 @@ enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, st
 enum error_code fsm_call_command(struct fsm_call *call, uint64_t before);
 enum error_code fsm_call_query(struct fsm_call *call);
 void fsm_encode_plain(lua_State *L, int at, struct buffer *out); /* Raises unless the value is plain data. */
+void fsm_end_transaction(struct fsm *fsm, bool commits);         /* Commits or rolls back the state and the rows. */
 void fsm_push_context(lua_State *L);                             /* Pushes ctx. */
 void fsm_reset(struct fsm *fsm);                                 /* Makes a new VM and an empty state. */
 /* Loads an app, and calls its init unless `config` is null. SCRIPT or INTERNAL, with the reason. */
@@ -143,6 +166,36 @@ int fsm_push_denied(lua_State *L);             /* Pushes ctx.denied and returns 
 int fsm_publish(lua_State *L);
 void fsm_end_published(struct fsm *fsm, bool committed);
 void fsm_send_published(struct fsm *fsm, struct buffer *messages); /* Gives them to the subscriber, and frees them. */
+
+/* ---- rows.c ---- */
+void fsm_take_sql(lua_State *L, int module); /* Checks and keeps module.sql. Raises. */
+int rows_push_functions(lua_State *L);       /* Pushes ctx.sql, and returns 1. */
+int rows_put(lua_State *L);                  /* ctx.sql.put */
+/* Returns whether the open transaction has changed an SQL table. */
+static inline bool rows_are_pending(const struct fsm *fsm)
+{
+    return fsm->rows.changes.size > fsm->rows.committed_size;
+}
+void rows_end(struct fsm *fsm, bool commits); /* Commits or drops the pending changes, in the open transaction. */
+bool rows_schema_differs(struct fsm *fsm, struct fsm *next);
+/* May the schema of `next` follow that of `fsm`? OK, or SCRIPT with the reason. */
+enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct error *error);
+/* Makes the VM's schema a pending change. `before` has the previous schema, or is null. */
+void rows_change_schema(struct fsm *fsm, const struct fsm *before);
+void rows_declare(struct fsm *fsm);          /* Makes the schema the only change of an entry that restores a backup. */
+uint64_t rows_due_ms(const struct fsm *fsm); /* Returns the time at which the next rows expire, or MACHINE_NEVER. */
+/* Deletes the rows that expire next, as a change of the entry `index`. */
+void rows_expire(struct fsm *fsm, uint64_t index, struct machine_timer *timer);
+
+/* ---- selects.c ---- */
+void fsm_check_parameters(lua_State *L); /* Raises if a SELECT's parameters do not fit the declared arguments. */
+void fsm_add_selects(lua_State *L, int queries); /* Adds a function for each query of fsm_sql to that table. */
+/* Writes the reply to the query SELECT_NAME. Returns null, or what is wrong with its arguments. */
+const char *fsm_select_ad_hoc(lua_State *L, const struct fsm_call *call);
+
+/* ---- import.c ---- */
+/* Runs a body for which import_is is true as a command. Works like fsm_call_command. */
+enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before, struct buffer *reply);
 
 /* ---- pace.c ---- */
 void fsm_pace(void *context, struct machine_pace pace);
@@ -162,18 +215,36 @@ void fsm_expect_value(lua_State *L, const struct state_table *table, struct stat
 void fsm_log(struct fsm *fsm, const char *text);
 void fsm_end_log(struct fsm *fsm, bool kept); /* Writes or drops the lines that fsm_log has held back. */
 
-/* ---- describe.c ---- */
-void fsm_note_places(lua_State *L); /* Keeps what fsm_about needs to know of the VM. */
+/* ---- watch.c: a call is being watched while budget.until_tick is not 0 ---- */
+extern struct fsm_watcher *fsm_watcher; /* null, except in tools, which have one thread */
+void fsm_watch_begin(struct fsm *fsm, const struct fsm_call *call);
+void fsm_watch_error(struct fsm *fsm); /* The message handler calls this, with only the error on its stack. */
+void fsm_watch_end(struct fsm *fsm);
 
-/* ---- snapshot.c, upgrade.c, timers.c: each fills its part of the machine's table ---- */
+/* ---- describe.c ---- */
+/* Keeps what fsm_about needs to know of the VM. The table at `wrapped` maps wrappers to the functions in them. */
+void fsm_note_places(lua_State *L, int wrapped);
+
+/* ---- modules.c ---- */
+extern const luaL_Reg fsm_control_functions[]; /* savepoint, limited, stoppable, stop and pure of `moonclave` */
+/* Pushes a table, and returns its index. If lua/moonclave/app.lua has made the app, it adds the modules to the app, and
+ * to that table: init(config, ctx, state), migrate, the `modules` of fsm_names, and what fsm_note_places needs. */
+int fsm_assemble(lua_State *L, int app);
+
+/* ---- snapshot.c, upgrade.c, timers.c, rows.c, selects.c: each fills its part of the machine's table ---- */
 void fsm_machine_snapshots(struct machine *machine);
 void fsm_machine_upgrade(struct machine *machine);
 void fsm_machine_timers(struct machine *machine);
+void fsm_machine_rows(struct machine *machine);
+void fsm_machine_selects(struct machine *machine);
 void fsm_take_successor(struct fsm *fsm); /* Replaces the VM by its successor, if there is one. */
 
 /* ---- load.c ---- */
 int fsm_load_app(lua_State *L);
 void fsm_clear_names(struct fsm *fsm); /* Empties the lists of commands, queries and types. */
+/* Replaces the msgpack value in `bytes` by what a function of a file of the Lua library returns for it, in a Lua state
+ * of its own. A null `name` calls what the file returns. false: it has raised *why, which is borrowed from `bytes`. */
+bool fsm_convert(const char *file, const char *name, struct buffer *bytes, struct slice *why);
 struct fsm_function *fsm_find(const struct fsm_functions *functions, struct slice name); /* null: there is none. */
 
 /* ---- arguments.c ---- */
@@ -187,6 +258,7 @@ const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function 
 /* ---- errors.c ---- */
 #define FSM_MESSAGE_MAX 4096 /* bytes of an error's text in a reply */
 int fsm_trace(lua_State *L); /* The message handler. It writes the traceback, and returns the error unchanged. */
+extern const luaL_Reg fsm_debug_functions[]; /* debug.getinfo and debug.traceback */
 /* Writes the text of the error on top of the Lua stack, and returns `text`. */
 const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 /* Returns the same text. If the call has exceeded a budget, the way out follows it. */
@@ -253,12 +325,16 @@ struct state_table *fsm_build(lua_State *L, int at, unsigned depth);
 void fsm_check_unpacked(lua_State *L, struct slice bytes); /* Checks one msgpack value. */
 void fsm_check_copy(lua_State *L, int at); /* Checks a copy of the value. Also raises if it is nested too deep. */
 #define FSM_ITEM_STEPS 8 /* Each element that is stored or refused costs this, in addition to its bytes. */
+/* Returns the steps for reading a table's class, which value_is_plain and value_is_storable do; 0: it has none. */
+uint64_t fsm_class_steps(lua_State *L, int at);
 /* Charges for the walks over a value that is refused; `at` is an absolute index. If too few steps are left, the caller
  * can still raise its own error, but a script that catches the error ends at its next instruction. */
 void fsm_charge_refused(lua_State *L, int at);
+/* Works like fsm_encode_plain, but a failure is charged, because the script can catch it. */
+void fsm_encode_charged(lua_State *L, int at, struct buffer *out);
 
 /* ---- timers.c ---- */
-enum timers_part { PART_QUEUE = 1, PART_TIMERS, PART_EXPIRIES, PART_LAST_ID, PART_SHIFT };
+enum timers_part { PART_QUEUE = 1, PART_TIMERS, PART_EXPIRIES, PART_LAST_ID, PART_SHIFT, PART_ROWS_HASH, PART_MARKS };
 /* These two convert between the replicated time and the times in the system root. */
 uint64_t timers_stored_ms(const struct fsm *fsm, uint64_t time_ms);
 uint64_t timers_shown_ms(const struct fsm *fsm, uint64_t stored_ms);
@@ -292,6 +368,10 @@ bool expiry_fire(struct fsm *fsm, struct slice path);
 /* ---- environment.c ---- */
 void fsm_open_environment(lua_State *L);   /* Sets up the globals and libraries. */
 void fsm_freeze_environment(lua_State *L); /* Makes the globals read-only, when the app has loaded. */
-int fsm_random(lua_State *L);              /* math.random and ctx.random */
+/* Loads the modules that functions of the app would require later, when no module can run any more. Raises. */
+void fsm_require_ahead(lua_State *L);
+int fsm_random(lua_State *L); /* math.random and ctx.random */
+/* Returns the entry's random number generator, for a draw. Raises while moonclave.pure is on. */
+struct random *fsm_generator(lua_State *L);
 
 #endif

@@ -22,16 +22,13 @@ void fsm_add_link(struct fsm *fsm, struct state_table *placeholder, struct state
     uint32_t number = state_table_tag(placeholder);
     *(fsm->last_link > 0 ? &fsm->handles[fsm->last_link - 1].next : &fsm->first_link) = number;
     fsm->last_link = number;
-    for (const struct state_table *table = placeholder; (table = state_parent(table, &key));) {
-        struct fsm_handle *handle = fsm_keep_handle(fsm, (struct state_table *)table);
-        if (handle->has_links) break;
-        handle->has_links = true;
-    }
+    for (const struct state_table *table = placeholder; (table = state_parent(table, &key));)
+        fsm_keep_handle(fsm, (struct state_table *)table)->has_links = true;
 }
 
 static struct state_table *copy_within_limits(lua_State *L, const struct state_table *table)
 {
-    fsm_check_growth(L, state_weight_deep(table));
+    fsm_check_growth(L, state_size_deep(table));
     return state_copy(table);
 }
 

@@ -8,6 +8,7 @@
 #include "base/suggest.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
+#include "script/library.h"
 #include "script/values.h"
 
 #include <assert.h>
@@ -41,7 +42,13 @@ bool fsm_has_query(const struct fsm *fsm, struct slice name)
 
 struct slice fsm_types(const struct fsm *fsm)
 {
-    return buffer_slice(&fsm->types);
+    struct slice types;
+    return mp_map_get(buffer_slice(&fsm->types), "types", &types) ? types : slice_text("\x80");
+}
+
+struct slice fsm_sql(const struct fsm *fsm)
+{
+    return buffer_slice(&fsm->sql);
 }
 
 struct slice fsm_names(const struct fsm *fsm)
@@ -49,18 +56,28 @@ struct slice fsm_names(const struct fsm *fsm)
     return buffer_slice(&fsm->names);
 }
 
+void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context)
+{
+    for (size_t i = 0; i < fsm->commands.count; i++)
+        visit(context, "command", fsm->commands.all[i].name, &fsm->commands.all[i].stats);
+    for (size_t i = 0; i < fsm->queries.count; i++)
+        visit(context, "query", fsm->queries.all[i].name, &fsm->queries.all[i].stats);
+}
+
 void fsm_clear_names(struct fsm *fsm)
 {
     buffer_clear(&fsm->names);
     buffer_clear(&fsm->types);
+    buffer_clear(&fsm->sql);
+    buffer_clear(&fsm->tables);
     buffer_clear(&fsm->redis);
     buffer_clear(&fsm->places);
     buffer_clear(&fsm->arguments);
     fsm->commands.count = fsm->queries.count = 0;
+    fsm->heaviest = (struct fsm_heaviest){.name = slice_text("")};
     struct mp_map map = mp_map_begin(&fsm->names);
     mp_write_array(mp_put(&map, "commands"), 0);
     mp_write_array(mp_put(&map, "queries"), 0);
-    mp_write_map(&fsm->types, 0);
 }
 
 /* ---- the table that fsm.lua returns ---- */
@@ -74,10 +91,40 @@ static const struct field {
     {"commands", LUA_TTABLE, "a table of functions"},
     {"init", LUA_TFUNCTION, "a function"},
     {"migrate", LUA_TFUNCTION, "a function"},
+    {"on_deploy", LUA_TFUNCTION, "a function"},
     {"queries", LUA_TTABLE, "a table of functions"},
     {"redis", LUA_TTABLE, "a table"},
+    {"sql", LUA_TTABLE, "a table"},
     {"version", LUA_TNUMBER, "an integer"},
 };
+
+/* `require` for the files of the Lua library. It runs a file each time. */
+static int require_library(lua_State *L)
+{
+    library_push(L, lua_pushfstring(L, "%s.lua", luaL_gsub(L, lua_tostring(L, 1), ".", "/")));
+    lua_call(L, 0, 1);
+    return 1;
+}
+
+bool fsm_convert(const char *file, const char *name, struct buffer *bytes, struct slice *why)
+{
+    struct heap heap = {0};
+    struct mp_reader reader = mp_reader_of(buffer_slice(bytes));
+    lua_State *L = lua_newstate(heap_allocate, &heap); /* no limit: only a mistake in the value raises */
+    library_open_pure(L, true);
+    lua_register(L, "require", require_library);
+    library_push(L, file);
+    value_push_object_function(L);
+    lua_call(L, 1, 1);
+    if (name) lua_getfield(L, -1, name);
+    value_push_data(L, &reader);
+    (void)lua_pcall(L, 1, 1, 0); /* The result or the error is on top. */
+    buffer_clear(bytes);
+    value_encode(L, -1, bytes);
+    lua_close(L);
+    reader = mp_reader_of(buffer_slice(bytes));
+    return !mp_read_string(&reader, why);
+}
 
 /* Raises if the module has a key that looks like a typo for this field, because nothing would read it. Other keys may
  * be the app's own. Of several typos it names the first in sorted order, so that all nodes agree. */
@@ -132,6 +179,7 @@ static int take_functions(lua_State *L, int module, const char *name, struct mp_
         lua_pushvalue(L, -2);
         lua_insert(L, -2);
     }
+    if (strcmp(name, "queries") == 0) fsm_add_selects(L, taken);
     mp_write_array(names, (uint32_t)sandbox_push_keys(L, taken));
     for (lua_Integer i = 1; lua_rawgeti(L, -1, i) != LUA_TNIL; i++, lua_pop(L, 1))
         mp_write_string(names, value_text(L, -1));
@@ -181,9 +229,16 @@ static void freeze(lua_State *L, int module)
 static void make_first_state(lua_State *L, int module, struct slice config)
 {
     struct fsm *fsm = fsm_of(L);
+    if (fsm->tables.size > 0) rows_change_schema(fsm, NULL);
     if (lua_getfield(L, module, "init") == LUA_TNIL) return;
     if (!fsm_push_arguments(L, config, false)) luaL_error(L, "the config is not plain data");
     fsm_push_context(L);
+    if (fsm->is_assembled) {
+        fsm_push_table(fsm, state_root(fsm->state));
+        lua_call(L, 3, 0);
+        fsm_resolve_links(L);
+        return;
+    }
     lua_call(L, 2, 1);
     if (!lua_istable(L, -1))
         luaL_error(L, "fsm.init must return a table, the first state; it returned %s", luaL_typename(L, -1));
@@ -197,24 +252,31 @@ int fsm_load_app(lua_State *L)
     struct slice source;
     bool found = bundle_file(fsm->bundle, "fsm.lua", &source);
     assert(found); /* bundle_verify has checked */
-    sandbox_run_file(L, "fsm.lua", source);
+    sandbox_run_file(L, "fsm", "fsm.lua", source);
+    fsm_require_ahead(L);
     int module = lua_gettop(L);
     bool has_commands = lua_istable(L, module) && lua_getfield(L, module, "commands") != LUA_TNIL;
     if (!has_commands) return luaL_error(L, "fsm.lua must return a table with `commands`");
-    int checked = push_fields(L, module);
+    const int assembly = fsm_assemble(L, module), checked = push_fields(L, module);
+    const int hooks = fsm->is_assembled ? assembly : checked; /* This table has init and migrate. */
+    if (!fsm->is_assembled && lua_getfield(L, checked, "on_deploy") != LUA_TNIL)
+        return luaL_error(L, "fsm.lua: `on_deploy` needs this beginning: local fsm = require \"moonclave.app\" {}");
+    fsm_take_sql(L, checked);
     buffer_clear(&fsm->names);
     struct mp_map map = mp_map_begin(&fsm->names);
     fsm->command_table = take_functions(L, checked, "commands", &map);
     fsm->query_table = take_functions(L, checked, "queries", &map);
+    if (lua_getfield(L, assembly, "modules") != LUA_TNIL) fsm_encode_plain(L, lua_gettop(L), mp_put(&map, "modules"));
     list_functions(L, fsm->command_table, "commands", &fsm->commands);
     list_functions(L, fsm->query_table, "queries", &fsm->queries);
     fsm_take_arguments(L, checked);
+    fsm_check_parameters(L);
     fsm_take_redis(L, checked);
-    fsm_note_places(L);
+    fsm_note_places(L, assembly);
     lua_getfield(L, checked, "version");
     fsm->version = lua_tointeger(L, -1);
-    fsm->migrate = lua_getfield(L, checked, "migrate") == LUA_TNIL ? 0 : luaL_ref(L, LUA_REGISTRYINDEX);
+    fsm->migrate = lua_getfield(L, hooks, "migrate") == LUA_TNIL ? 0 : luaL_ref(L, LUA_REGISTRYINDEX);
     freeze(L, module);
-    if (call->config) make_first_state(L, checked, *call->config);
+    if (call->config) make_first_state(L, hooks, *call->config);
     return 0;
 }

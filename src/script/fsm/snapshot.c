@@ -42,7 +42,7 @@ static enum error_code restore_begin(void *context, const struct machine_entry *
     const struct settings limits = fsm->settings;
     struct settings none = limits;
     none.command_steps_max = INT64_MAX;
-    none.command_memory_max = none.block_bytes_max = SIZE_MAX;
+    none.command_memory_max = none.block_bytes_max = SIZE_MAX / 2; /* Sizes are added to these limits. */
     fsm_set_limits(fsm, &none);
     enum error_code code = fsm_load(fsm, entry, bundle, NULL, error);
     fsm_set_limits(fsm, &limits);
@@ -138,6 +138,7 @@ static enum error_code stage_take(void *context, const struct settings *settings
     state_free(fsm->state);
     fsm->state = next;
     fsm->entry = *last;
+    rows_declare(fsm);
     return code;
 }
 

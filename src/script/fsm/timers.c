@@ -7,6 +7,8 @@
  *   3  expiries   path -> time
  *   4  the last id
  *   5  the shift, if the time was ever set back: all times here are so much later than the replicated time
+ *   6  the hash of all changes of SQL tables, if the app has ever had any (rows.c)
+ *   7  marks      table -> time -> index, with 6
  *
  * Numbers in strings have 8 bytes, big-endian. So the queue is sorted by time. Within a millisecond keys expire first,
  * and then timers run in the order in which they were set.
@@ -104,26 +106,6 @@ static struct fsm *check_changing(lua_State *L)
     return fsm_of(L);
 }
 
-/* Runs in protected mode. Its arguments are a value and the buffer that gets its bytes. */
-static int encode_protected(lua_State *L)
-{
-    fsm_encode_plain(L, 1, lua_touserdata(L, 2));
-    return 0;
-}
-
-/* Works like fsm_encode_plain, but a failure is charged, because the script can catch it. */
-static void encode_arguments(lua_State *L, int at, struct buffer *out)
-{
-    lua_pushcfunction(L, encode_protected);
-    lua_pushvalue(L, at);
-    lua_pushlightuserdata(L, out);
-    int status = lua_pcall(L, 2, 0, 0);
-    budget_rethrow(L, status);
-    if (status == LUA_OK) return;
-    fsm_charge_refused(L, at);
-    sandbox_raise(L, lua_tostring(L, -1));
-}
-
 /* The command's name is at 2, and its argument at 3. A timer that is set by a timer waits for a later millisecond, so
  * that every entry comes to an end. */
 static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
@@ -142,7 +124,7 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
     buffer_append(timer, head, sizeof head);
     mp_write_array(timer, 2);
     mp_write_string(timer, value_text(L, 2));
-    encode_arguments(L, 3, timer);
+    fsm_encode_charged(L, 3, timer);
 
     uint64_t before = state_written(fsm->state), earliest_ms = fsm->entry.time_ms + (fsm->timer != 0);
     timers_prepare(fsm);
@@ -272,6 +254,10 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
     bool done = true;
     if (fsm->postponed.timer) return run_timer(fsm, entry, timer, fsm->postponed.bytes, reply);
     *timer = (struct machine_timer){.due_ms = peek(fsm, &key, &value)};
+    if (rows_due_ms(fsm) < timer->due_ms) {
+        rows_expire(fsm, entry->index, timer);
+        return ERROR_OK;
+    }
     if (timer->due_ms == MACHINE_NEVER) return ERROR_OK;
     state_begin(fsm->state);
     if (value.type == STATE_STRING)
@@ -295,8 +281,11 @@ static uint64_t machine_advance(void *context, uint64_t time_ms)
     struct fsm *fsm = context;
     const struct state_table *queue = timers_part(fsm, PART_QUEUE);
     fsm->entry.time_ms = time_ms;
-    if (!queue || state_count(queue) == 0) return MACHINE_NEVER;
-    return timers_shown_ms(fsm, get_sorted(state_key_at(queue, 0).string.data));
+    if (!queue) return MACHINE_NEVER;
+    const uint64_t rows_ms = rows_due_ms(fsm);
+    if (state_count(queue) == 0) return rows_ms;
+    const uint64_t due_ms = timers_shown_ms(fsm, get_sorted(state_key_at(queue, 0).string.data));
+    return due_ms < rows_ms ? due_ms : rows_ms;
 }
 
 static void machine_rewind(void *context, uint64_t back_ms)
@@ -309,10 +298,10 @@ static void machine_rewind(void *context, uint64_t back_ms)
     state_commit(fsm->state);
 }
 
-static bool machine_saw_time(void *context)
+static bool machine_saw(void *context, enum machine_seen field)
 {
     const struct fsm *fsm = context;
-    return fsm->saw_time;
+    return fsm->seen & field;
 }
 
 static struct machine_pending machine_pending(void *context)
@@ -328,6 +317,6 @@ void fsm_machine_timers(struct machine *machine)
     machine->advance = machine_advance;
     machine->fire = machine_fire;
     machine->rewind = machine_rewind;
-    machine->saw_time = machine_saw_time;
+    machine->saw = machine_saw;
     machine->pending = machine_pending;
 }

@@ -17,12 +17,14 @@
 
 /* ---- a second VM ---- */
 
-/* Takes the VM of `from` with everything that belongs to it, except the state and its snapshots and restores. */
+/* Takes the VM of `from` with everything that belongs to it, except the state, its snapshots and restores, and the
+ * changes of rows. */
 static void take_vm(struct fsm *fsm, const struct fsm *from)
 {
     const struct fsm before = *fsm;
     *fsm = *from;
     fsm->state = before.state;
+    fsm->rows = before.rows;
     fsm->snapshot = before.snapshot;
     fsm->restore = before.restore;
     fsm->stage = before.stage;
@@ -42,6 +44,17 @@ void fsm_take_successor(struct fsm *fsm)
     take_vm(fsm, next);
     take_vm(next, &old);
     fsm_free(next);
+}
+
+/* The rows that the current entry has changed stay with the state. */
+static void swap_states(struct fsm *a, struct fsm *b)
+{
+    struct state *state = a->state;
+    const struct fsm_rows rows = a->rows;
+    a->state = b->state;
+    a->rows = b->rows;
+    b->state = state;
+    b->rows = rows;
 }
 
 static struct fsm *new_vm(const struct fsm *fsm)
@@ -68,6 +81,17 @@ static enum error_code conclude(struct fsm *fsm, struct fsm *next, enum error_co
     return code;
 }
 
+enum error_code fsm_sql_of(const struct fsm *fsm, struct slice bundle, struct buffer *out)
+{
+    struct fsm *vm = new_vm(fsm);
+    vm->log = NULL;
+    enum error_code code =
+        fsm_load(vm, &(struct machine_entry){.index = 1, .term = 1}, bundle, NULL, &(struct error){0});
+    if (code == ERROR_OK) buffer_append_slice(out, fsm_sql(vm));
+    fsm_free(vm);
+    return code;
+}
+
 /* ---- the first version ---- */
 
 static enum error_code machine_load(void *context, const struct machine_entry *entry, struct slice bundle,
@@ -79,11 +103,7 @@ static enum error_code machine_load(void *context, const struct machine_entry *e
     struct fsm *next = new_vm(fsm);
     next->budget.exhausted = fsm->budget.exhausted;
     enum error_code code = fsm_load(next, entry, bundle, &config, error);
-    if (code == ERROR_OK) {
-        struct state *empty = fsm->state;
-        fsm->state = next->state;
-        next->state = empty;
-    }
+    if (code == ERROR_OK) swap_states(fsm, next);
     return conclude(fsm, next, code);
 }
 
@@ -114,29 +134,45 @@ static int run_migrate(lua_State *L)
     return 0;
 }
 
-/* Runs the migrate of `next` on the state of `fsm`, and commits or rolls back what it has done. */
-static enum error_code migrate(const struct fsm *fsm, struct fsm *next, struct error *error)
+/* Runs the migrate of `next` in the open transaction. */
+static enum error_code migrate(struct fsm *next, int64_t from_version, struct error *error)
 {
-    struct migration migration = {.call = {.fsm = next}, .from_version = fsm->version};
-    struct state *own = next->state;
-    uint64_t bytes = state_bytes(fsm->state);
+    struct migration migration = {.call = {.fsm = next}, .from_version = from_version};
+    uint64_t bytes = state_bytes(next->state);
     char text[FSM_MESSAGE_MAX];
-    next->state = fsm->state;
     next->migrating = true;
     next->budget.steps_max = next->settings.migrate_steps_max;
     next->budget.memory_max = next->settings.migrate_memory_max;
     next->budget.setting_prefix = "migrate";
-    state_begin(next->state);
     enum error_code code = fsm_run(next, run_migrate, &migration.call, FSM_COMMAND);
-    if (code == ERROR_OK && !fsm_is_full(next, bytes)) {
-        state_commit(next->state);
-    } else {
-        const char *reason = code == ERROR_OK ? fsm_full_text(next, text) : fsm_failure_with_way_out(next, text);
-        state_rollback(next->state);
-        code = error_set(error, code == ERROR_INTERNAL || code == ERROR_TIMEOUT ? code : ERROR_SCRIPT,
-                         "migrate from version %" PRId64 ": %s", fsm->version, reason);
-    }
-    next->state = own;
+    if (code == ERROR_OK && !fsm_is_full(next, bytes)) return code;
+    const char *reason = code == ERROR_OK ? fsm_full_text(next, text) : fsm_failure_with_way_out(next, text);
+    if (code != ERROR_INTERNAL && code != ERROR_TIMEOUT) code = ERROR_SCRIPT;
+    if (next->is_assembled) return error_set(error, code, "%s", reason);
+    return error_set(error, code, "migrate from version %" PRId64 ": %s", from_version, reason);
+}
+
+/* Under a plain app the timers of modules would fail and be lost, while their data stays and looks sound to a later
+ * version that uses them again. lua/moonclave/app.lua lists the modules in state._modules. */
+static enum error_code refuse_left_modules(const struct state *state, struct error *error)
+{
+    const struct state_table *modules = state_get_table(state_root(state), state_key_text("_modules"));
+    if (!modules || state_count(modules) == 0) return ERROR_OK;
+    return error_set(error, ERROR_SCRIPT,
+                     "the app no longer uses moonclave.app, but the data of its modules is still there: use them "
+                     "again, or raise the app's version, and delete state._modules and that data in its migrate");
+}
+
+/* Lends the state to `next` for one transaction, in which the schema changes and then migrate runs. */
+static enum error_code convert(struct fsm *fsm, struct fsm *next, bool migrates, struct error *error)
+{
+    swap_states(fsm, next);
+    state_begin(next->state);
+    if (rows_schema_differs(fsm, next)) rows_change_schema(next, fsm);
+    enum error_code code = migrates ? migrate(next, fsm->version, error) : ERROR_OK;
+    if (code == ERROR_OK && fsm->is_assembled && !next->is_assembled) code = refuse_left_modules(next->state, error);
+    fsm_end_transaction(next, code == ERROR_OK);
+    swap_states(fsm, next);
     return code;
 }
 
@@ -155,13 +191,16 @@ static enum error_code machine_upgrade(void *context, const struct machine_entry
                          ": an older version needs a migrate(state, from_version) that knows the way back",
                          next->version, fsm->version);
     }
-    if (code != ERROR_OK || next->migrate == 0 || next->version == fsm->version) return conclude(fsm, next, code);
+    if (code == ERROR_OK && rows_schema_differs(fsm, next)) code = rows_admit_schema(fsm, next, error);
+    if (code != ERROR_OK) return conclude(fsm, next, code);
+    if (next->migrate == 0 || (next->version == fsm->version && !next->is_assembled))
+        return conclude(fsm, next, convert(fsm, next, false, error));
 
     struct fsm *fresh = new_vm(fsm);
     fresh->log = NULL; /* Only the first load may write to the log. */
     code = fsm_load(fresh, entry, bundle, NULL, error);
     fresh->log = fsm->log;
-    if (code == ERROR_OK) code = migrate(fsm, next, error);
+    if (code == ERROR_OK) code = convert(fsm, next, true, error);
     fsm_free(code == ERROR_OK ? next : fresh);
     return conclude(fsm, code == ERROR_OK ? fresh : next, code);
 }

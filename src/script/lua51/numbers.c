@@ -1,8 +1,6 @@
 /* The numbers of Lua 5.1, which are all doubles: conversions, arithmetic, and the libraries `math` and `bit`. */
 #include "script/lua51/lua51.h"
 
-#include "state/readers.h"
-
 #include <ctype.h>
 #include <math.h>
 #include <stdio.h>
@@ -218,8 +216,8 @@ static int math_extreme(lua_State *L)
  * numbers. */
 static uint64_t draw(lua_State *L)
 {
-    if (state_reading) state_read_anything();
-    if (lua51_get(L, SLOT_SEED) != LUA_TNUMBER) return random_below(&fsm_of(L)->random, RANDOM_MAX);
+    struct random *random = fsm_generator(L);
+    if (lua51_get(L, SLOT_SEED) != LUA_TNUMBER) return random_below(random, RANDOM_MAX);
     uint64_t seed = ((uint64_t)lua_tointeger(L, -1) * 0x5deece66d + 11) & 0xffffffffffff;
     lua_pushinteger(L, (lua_Integer)seed);
     lua51_set(L, SLOT_SEED);

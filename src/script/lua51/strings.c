@@ -1,7 +1,7 @@
 /* The libraries `string` of Lua 5.1 and `struct` of Redis' scripts, and SHA-1. See lua51.h. */
 #include "script/lua51/lua51.h"
 
-#include "secure/sha1.h"
+#include "secure/digests.h"
 
 #include <ctype.h>
 #include <stdio.h>
@@ -305,9 +305,9 @@ void lua51_struct(lua_State *L)
 int lua51_sha1(lua_State *L)
 {
     struct slice text = sandbox_check_text(L, 1);
-    char digits[SHA1_TEXT_SIZE + 1];
     budget_charge(L, 100 + text.size / 2);
-    sha1_text(text, digits);
-    lua_pushstring(L, digits);
+    buffer_clear(&fsm_of(L)->scratch);
+    digest_append("SHA1", text, true, &fsm_of(L)->scratch);
+    value_push_text(L, buffer_slice(&fsm_of(L)->scratch));
     return 1;
 }

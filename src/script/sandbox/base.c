@@ -12,6 +12,10 @@
 
 #include <stdlib.h>
 
+#define NO_MODULE \
+    "add its file, or run `luarocks --lua-version 5.4 --tree lua_modules install ROCK` in the app's folder. Only " \
+    "api.lua can use a module in C"
+
 const char sandbox_handle_key;
 
 int sandbox_raise(lua_State *L, const char *text)
@@ -241,13 +245,6 @@ int sandbox_tostring(lua_State *L)
     return 1;
 }
 
-int sandbox_log_text(lua_State *L)
-{
-    sandbox_tostring(L);
-    budget_charge_bytes(L, lua_rawlen(L, -1));
-    return 1;
-}
-
 /* ---- without metamethods ---- */
 
 /* The environment, the libraries and ctx are proxies, and raw access goes through them. rawget gives nil for a function
@@ -283,7 +280,6 @@ static int base_rawset(lua_State *L)
     } else if (sandbox_sealed(L, 1)) {
         lua_settable(L, 1);
     } else {
-        frozen_check_raw(L, 1);
         if (lua_isnil(L, 3)) sandbox_count_empty_slot(L, 1);
         metatables_rawset(L, 1);
     }
@@ -319,10 +315,9 @@ static int base_getmetatable(lua_State *L)
 
 /* ---- protected calls ---- */
 
-/* Calls the function at `at`, which follows a true, with the values after it. Returns the results of pcall. */
-static int call_protected(lua_State *L, int at, int handler)
+/* Returns the results of pcall, after a call of the function that was at `at` and followed a true. */
+static int protected_results(lua_State *L, int at, int status)
 {
-    int status = lua_pcall(L, lua_gettop(L) - at, LUA_MULTRET, handler);
     budget_rethrow(L, status);
     if (status == LUA_OK) return lua_gettop(L) - at + 2;
     lua_pushboolean(L, false);
@@ -335,21 +330,21 @@ static int base_pcall(lua_State *L)
     luaL_checkany(L, 1);
     lua_pushboolean(L, true);
     lua_insert(L, 1);
-    return call_protected(L, 2, 0);
+    return protected_results(L, 2, lua_pcall(L, lua_gettop(L) - 2, LUA_MULTRET, 0));
 }
 
 /* Calls the script's handler (the upvalue), but not after the budget is spent: errors of the count hook are handled
  * while hooks are off, and nothing could end an endless handler. */
 static int call_handler(lua_State *L)
 {
-    if (budget_of(L)->stop != BUDGET_RUNS) return 1;
+    if (budget_of(L)->stop != BUDGET_RUNS || budget_of(L)->stopping) return 1;
     lua_pushvalue(L, lua_upvalueindex(1));
     lua_insert(L, 1);
     lua_call(L, lua_gettop(L) - 1, 1);
     return 1;
 }
 
-static int base_xpcall(lua_State *L)
+void sandbox_xpcall_prepare(lua_State *L)
 {
     luaL_checktype(L, 2, LUA_TFUNCTION);
     lua_pushvalue(L, 2);
@@ -358,7 +353,22 @@ static int base_xpcall(lua_State *L)
     lua_pushboolean(L, true);
     lua_pushvalue(L, 1);
     lua_rotate(L, 3, 2);
-    return call_protected(L, 4, 2);
+}
+
+int sandbox_xpcall_run(lua_State *L)
+{
+    return lua_pcall(L, lua_gettop(L) - 4, LUA_MULTRET, 2);
+}
+
+int sandbox_xpcall_results(lua_State *L, int status)
+{
+    return protected_results(L, 4, status);
+}
+
+static int base_xpcall(lua_State *L)
+{
+    sandbox_xpcall_prepare(L);
+    return sandbox_xpcall_results(L, sandbox_xpcall_run(L));
 }
 
 /* ---- code ---- */
@@ -412,14 +422,16 @@ static int base_load(lua_State *L)
     return 1;
 }
 
-int sandbox_run_file(lua_State *L, const char *path, struct slice source)
+int sandbox_run_file(lua_State *L, const char *name, const char *path, struct slice source)
 {
     budget_charge(L, source.size);
     if (source.size > 0 && source.data[0] == LUA_SIGNATURE[0])
         return luaL_error(L, "%s is compiled code: an app's files are text", path);
     if (bytecode_load(L, source, lua_pushfstring(L, "@%s", path)) != LUA_OK) return lua_error(L);
     lua_remove(L, -2);
-    lua_call(L, 0, 1);
+    lua_pushfstring(L, "%s", name);
+    lua_pushfstring(L, "%s", path);
+    lua_call(L, 2, 1);
     return 1;
 }
 
@@ -431,15 +443,15 @@ int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *
     lua_rawgeti(L, LUA_REGISTRYINDEX, modules);
     lua_pushvalue(L, 1);
     int known = lua_rawget(L, 2);
-    if (known == LUA_TLIGHTUSERDATA && lua_touserdata(L, -1) == L)
-        return luaL_error(L, "module '%s' requires itself", name);
-    if (known != LUA_TNIL) return 1;
-    if (why_not) return luaL_error(L, "require '%s' %s", name, why_not);
-    if (!library_find(L, bundle, name, &source)) return luaL_error(L, "the app has no module '%s'", name);
+    bool has_begun = known == LUA_TLIGHTUSERDATA && lua_touserdata(L, -1) == L;
+    if (known != LUA_TNIL && !has_begun) return 1;
+    if (why_not) return luaL_error(L, "module '%s' %s", name, why_not);
+    if (has_begun) return luaL_error(L, "module '%s' requires itself, or has failed to load before", name);
+    if (!library_find(L, bundle, name, &source)) return luaL_error(L, "the app has no module '%s': " NO_MODULE, name);
     lua_pushvalue(L, 1);
     lua_pushlightuserdata(L, L);
     lua_rawset(L, 2);
-    sandbox_run_file(L, lua_tostring(L, -1), source);
+    sandbox_run_file(L, name, lua_tostring(L, -1), source);
     if (lua_isnil(L, -1)) {
         lua_pushboolean(L, true);
         lua_replace(L, -2);

@@ -6,7 +6,6 @@
 
 #include <assert.h>
 #include <math.h>
-#include <time.h>
 
 #define SCRIPT_PARTS  5
 #define YOUNG_PERCENT 10     /* Lua collects young objects after so much growth. */
@@ -29,10 +28,10 @@ void *heap_allocate(void *context, void *block, size_t old_size, size_t size)
     return block_resize(block, size);
 }
 
-uint64_t budget_cpu_ns(void)
+uint64_t budget_clock_ns(clockid_t clock)
 {
     struct timespec now;
-    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
+    clock_gettime(clock, &now);
     return (uint64_t)now.tv_sec * 1000000000 + (uint64_t)now.tv_nsec;
 }
 
@@ -61,10 +60,8 @@ static void collect_all(struct budget *budget)
 
 static __attribute__((noinline)) bool is_overdue(struct budget *budget)
 {
-    struct timespec now;
     if (budget->work_us_max == 0) return false;
-    clock_gettime(CLOCK_MONOTONIC, &now);
-    uint64_t now_us = (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_nsec / 1000;
+    uint64_t now_us = budget_clock_ns(CLOCK_MONOTONIC) / 1000;
     if (budget->clock_read_at == 0) budget->work_began_us = now_us;
     budget->clock_read_at = budget->worked;
     return now_us - budget->work_began_us > budget->work_us_max;
@@ -133,6 +130,8 @@ static int raise_spent(lua_State *L, const struct budget *budget)
                         "stack overflow: more than %d nested calls, or %d values in their variables: is there an "
                         "endless recursion?",
                         CALLS_MAX, SLOTS_MAX);
+    else if (budget->share > 0 && !budget->in_script)
+        lua_pushfstring(L, "more than %I steps: is there an endless loop?", (LUAI_UACINT)budget->share);
     else
         lua_pushfstring(L, "more than %I steps (%s%s_steps_max): is there an endless loop?",
                         (LUAI_UACINT)(budget->steps_max / (budget->in_script ? SCRIPT_PARTS : 1)),
@@ -141,15 +140,23 @@ static int raise_spent(lua_State *L, const struct budget *budget)
     return lua_error(L);
 }
 
-static void tick(lua_State *L, lua_Debug *where)
+static void tick_after(lua_State *L, struct budget *budget, int instructions)
+{
+    if (budget->until_tick > 0)
+        budget->until_tick = instructions;
+    else
+        lua_sethook(L, budget_tick, LUA_MASKCOUNT, instructions);
+}
+
+void budget_tick(lua_State *L, lua_Debug *where)
 {
     struct budget *budget = budget_of(L);
     if (budget->stop == BUDGET_RUNS) budget->stop = check_limits(L, budget);
     if (budget->stop == BUDGET_RUNS) {
-        if (lua_gethookcount(L) != STEPS_PER_TICK) lua_sethook(L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
+        if (lua_gethookcount(L) != STEPS_PER_TICK) tick_after(L, budget, STEPS_PER_TICK);
         return;
     }
-    lua_sethook(L, tick, LUA_MASKCOUNT, 1);
+    tick_after(L, budget, 1);
     lua_getinfo(L, "Sl", where);
     lua_pushfstring(L, "%s:%d: ", where->short_src, where->currentline);
     raise_spent(L, budget);
@@ -157,7 +164,7 @@ static void tick(lua_State *L, lua_Debug *where)
 
 void budget_interrupt(struct budget *budget)
 {
-    lua_sethook(budget->L, tick, LUA_MASKCOUNT, 1);
+    tick_after(budget->L, budget, 1);
 }
 
 /* Takes steps. After many charged steps the next instruction ticks, because that work may have taken much memory. */
@@ -246,7 +253,7 @@ void budget_begin(struct budget *budget)
     budget->steps_since_operands = budget->steps_obscured = 0;
     budget->stop = BUDGET_RUNS;
     budget->block_refused = budget->compiling = false;
-    lua_sethook(budget->L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
+    lua_sethook(budget->L, budget_tick, LUA_MASKCOUNT, STEPS_PER_TICK);
 }
 
 int64_t budget_begin_script(struct budget *budget)
@@ -262,6 +269,29 @@ void budget_end_script(struct budget *budget, int64_t withheld)
 {
     budget->steps_left += withheld;
     budget->in_script = false;
+}
+
+struct budget_share budget_begin_share(struct budget *budget, int64_t steps)
+{
+    if (budget->steps_left <= steps) return (struct budget_share){0, budget->share};
+    const struct budget_share share = {budget->steps_left - steps, budget->share};
+    budget->steps_left = steps;
+    budget->share = (uint64_t)steps;
+    return share;
+}
+
+/* A part that has run out costs its whole share. It may have stopped in a walk over a Lua table, whose order differs
+ * between nodes, so the steps that it has really taken must not count. */
+void budget_end_share(struct budget *budget, struct budget_share share)
+{
+    if (share.withheld > 0 && (budget->stop == BUDGET_STEPS || budget->stop == BUDGET_STACK)) {
+        budget->stop = BUDGET_RUNS;
+        budget->steps_left = 0;
+        budget->charged = 0;
+        tick_after(budget->L, budget, STEPS_PER_TICK);
+    }
+    budget->steps_left += share.withheld;
+    budget->share = share.outer;
 }
 
 void budget_finish(struct budget *budget, int status)
@@ -330,7 +360,7 @@ int budget_end(lua_State *L, enum budget_stop why)
 {
     struct budget *budget = budget_of(L);
     if (budget->stop == BUDGET_RUNS) budget->stop = why;
-    lua_sethook(L, tick, LUA_MASKCOUNT, 1);
+    tick_after(L, budget, 1);
     luaL_where(L, 1);
     return raise_spent(L, budget);
 }
@@ -345,7 +375,7 @@ void budget_rethrow(lua_State *L, int status)
     struct budget *budget = budget_of(L);
     if (status == LUA_ERRMEM && budget->stop == BUDGET_RUNS) {
         budget->stop = memory_stop(budget);
-        lua_sethook(L, tick, LUA_MASKCOUNT, 1);
+        tick_after(L, budget, 1);
     }
-    if (budget->stop != BUDGET_RUNS) lua_error(L);
+    if (budget->stop != BUDGET_RUNS || (budget->stopping && status != LUA_OK)) lua_error(L);
 }

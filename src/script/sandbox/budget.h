@@ -27,6 +27,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <time.h>
 
 #define STEPS_PER_TICK 1000
 #define BYTES_PER_STEP 8
@@ -47,6 +48,7 @@ enum budget_stop {
 struct budget {
     lua_State *L;
     bool lua51;                            /* A script in Lua 5.1 is running. */
+    bool has_lazy_fields;                  /* The running call has set fields of frozen classes (frozen.c). */
     const struct frozen_set *frozen;       /* null until the app has loaded (frozen.c) */
     const struct sandbox_handles *handles; /* null if scripts have no handles */
     uint64_t steps_max, memory_max, block_max;
@@ -56,7 +58,11 @@ struct budget {
     uint64_t commands;           /* The number of commands that have begun in this VM. */
     uint64_t metatables_command; /* The last command that has added to the set of metatables. */
     int64_t steps_left;
-    uint64_t charged; /* The steps that were charged since the last tick. */
+    uint64_t share;      /* The steps of the innermost share, or 0. */
+    unsigned stoppables; /* The calls of moonclave.stoppable that are running. */
+    bool stopping;       /* moonclave.stop was called, and the innermost of those calls has not returned yet. */
+    int until_tick;      /* If this is not 0, another hook counts the instructions, and calls budget_tick at 1. */
+    uint64_t charged;    /* The steps that were charged since the last tick. */
     uint64_t steps_since_census;
     uint64_t steps_since_operands; /* The steps since the last census that has read the operands of an expression. */
     uint64_t steps_obscured;       /* The steps for which census_is_obscured has been true without a break. */
@@ -72,9 +78,10 @@ struct budget {
     bool had_large_block;                  /* Lua's stack may have become large since the last full collection. */
     uint64_t collect_at;                   /* From this memory_used on, a command begins with a full collection. */
     enum budget_stop stop;
-    bool block_refused; /* The allocator has refused a string above block_max. */
-    bool exhausted;     /* The system had no memory. This stays true. */
-    uint64_t fail_in;   /* For tests: this allocation fails, counted from now; 0: none does. */
+    bool block_refused;      /* The allocator has refused a string above block_max. */
+    bool exhausted;          /* The system had no memory. This stays true. */
+    uint64_t fail_in;        /* For tests: this allocation fails, counted from now; 0: none does. */
+    struct buffer *required; /* If this is not null, bytecode_load appends to it. */
     /* If this is not null, budget_charge calls it with the steps that the budget lacks, and does not end the command.
      * It may raise. The console has no steps, and reads the clock here. */
     void (*overdraw)(lua_State *L, uint64_t steps);
@@ -93,7 +100,7 @@ struct heap {
     bool limited;
 };
 void *heap_allocate(void *heap, void *block, size_t old_size, size_t size); /* a lua_Alloc */
-uint64_t budget_cpu_ns(void);                                               /* Returns this thread's processor time. */
+uint64_t budget_clock_ns(clockid_t clock); /* Returns the time of a clock. No result may depend on it. */
 
 void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); /* a lua_Alloc */
 /* Initializes the budget without limits, and returns a new Lua state that uses it. The caller closes the state. */
@@ -105,9 +112,19 @@ void budget_collect(struct budget *budget);    /* Frees what a large command has
  * budget. Returns the steps that are withheld until its end. */
 int64_t budget_begin_script(struct budget *budget);
 void budget_end_script(struct budget *budget, int64_t withheld);
+/* Limits a part of a command to so many steps, if more are left. Call budget_end_share after the part's protected call,
+ * and before budget_rethrow. If the part has run out of steps or stack, it has used its share, and the command goes on.
+ */
+struct budget_share {
+    int64_t withheld;
+    uint64_t outer;
+};
+struct budget_share budget_begin_share(struct budget *budget, int64_t steps);
+void budget_end_share(struct budget *budget, struct budget_share share);
 /* Ends a command whose outermost call has returned `status`: completes `stop`, and removes the hook. */
 void budget_finish(struct budget *budget, int status);
-void budget_interrupt(struct budget *budget); /* Makes the next instruction tick. */
+void budget_interrupt(struct budget *budget);     /* Makes the next instruction tick. */
+void budget_tick(lua_State *L, lua_Debug *where); /* The hook. Raises if the budget is spent. */
 
 /* These two take steps from the budget, and raise when too few are left. */
 void budget_charge(lua_State *L, uint64_t steps);

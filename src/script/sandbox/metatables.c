@@ -121,14 +121,16 @@ void metatables_rawset(lua_State *L, int at)
 {
     bool is_bad_call = is_name(L, -2, "__call") && !lua_isnil(L, -1) && !lua_isfunction(L, -1);
     if (is_bad_call && metatables_has(L, at)) sandbox_raise(L, NO_CALL);
-    if (is_name(L, -2, "__mode") && metatables_has(L, at))
+    if (frozen_has(L, lua_topointer(L, at)))
+        frozen_rawset(L, at);
+    else if (is_name(L, -2, "__mode") && metatables_has(L, at))
         lua_pop(L, 2);
     else
         lua_rawset(L, at);
 }
 
-/* The __newindex of a checker. It follows the target's __newindex as Lua does. */
-static int assign(lua_State *L)
+/* This follows the target's __newindex as Lua does. */
+int metatables_assign(lua_State *L)
 {
     lua_rawgetp(L, 1, &target_key);
     for (int i = 0; i < NEWINDEX_CHAIN_MAX; i++) {
@@ -155,7 +157,7 @@ void metatables_push_checker(lua_State *L, int at)
     lua_pushvalue(L, at);
     lua_rawsetp(L, -2, &target_key);
     lua_createtable(L, 0, 1);
-    lua_pushcfunction(L, assign);
+    lua_pushcfunction(L, metatables_assign);
     lua_setfield(L, -2, "__newindex");
     lua_setmetatable(L, -2);
 }

@@ -61,13 +61,16 @@ void sandbox_table_functions(lua_State *L);
 bool sandbox_table_gathers(lua_CFunction function);
 bool sandbox_string_gathers(lua_CFunction function);
 struct slice sandbox_check_text(lua_State *L, int at); /* Returns a string argument. A number becomes its text. */
+/* The three parts of xpcall, whose arguments are the stack. Only the second never raises; it returns Lua's status. */
+void sandbox_xpcall_prepare(lua_State *L);
+int sandbox_xpcall_run(lua_State *L);
+int sandbox_xpcall_results(lua_State *L, int status);
 int sandbox_next(lua_State *L);
 int sandbox_tostring(lua_State *L);
-int sandbox_log_text(lua_State *L);                  /* Works like tostring, and charges for the bytes. For log(...). */
 int sandbox_raise(lua_State *L, const char *text);   /* Raises an error at the line of the innermost Lua function. */
 lua_Integer sandbox_push_keys(lua_State *L, int at); /* Pushes a Lua table's keys, sorted; returns their number. */
-/* Compiles and calls a file, pushes its result and returns 1. Raises. */
-int sandbox_run_file(lua_State *L, const char *path, struct slice source);
+/* Compiles the file of a module, calls it as `require` does, pushes its result and returns 1. Raises. */
+int sandbox_run_file(lua_State *L, const char *name, const char *path, struct slice source);
 /* Implements require(name) for the modules of a bundle. `modules` is the registry's reference to the table of loaded
  * modules. If `why_not` is not null, loading a new module raises with that reason. */
 int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *why_not);
@@ -82,9 +85,11 @@ void sandbox_count_empty_slot(lua_State *L, int at);
 /* ---- metatables.c ---- */
 int metatables_set(lua_State *L);          /* setmetatable */
 bool metatables_has(lua_State *L, int at); /* Has the value served as a metatable? false if it is frozen. */
-/* Works like lua_rawset, but a metatable ignores a __mode, and raises for a __call that is not a function. */
+/* Works like lua_rawset, but a metatable ignores a __mode, and raises for a __call that is not a function. A frozen
+ * table goes to frozen_rawset. `at` is an absolute index. */
 void metatables_rawset(lua_State *L, int at);
 /* Pushes a value that passes an assignment on to the table at `at`, with the checks of metatables_rawset. */
 void metatables_push_checker(lua_State *L, int at);
+int metatables_assign(lua_State *L); /* The __newindex of such a value. */
 
 #endif

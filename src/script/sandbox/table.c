@@ -87,7 +87,7 @@ void sandbox_compact(lua_State *L)
 /* Pops a value into the list. Each element is checked, because a metamethod may have redirected assignments. */
 static void set(lua_State *L, int list, lua_Integer index)
 {
-    frozen_check(L, list);
+    if (frozen_target_of(L, list) == TARGET_FROZEN) frozen_refuse(L);
     if (lua_isnil(L, -1)) sandbox_count_empty_slot(L, list);
     lua_seti(L, list, index);
 }

@@ -13,6 +13,7 @@
 #include "protocol/http/json.h"
 #include "protocol/http/http.h"
 #include "server/operations.h"
+#include "server/users.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -40,7 +41,9 @@ static void release_memory(struct web_connection *connection)
     bool closed = connection->base.stream == NULL;
     if (connection->pumping || (!closed && !connection->endless)) return;
     http_connection_free(connection->parser);
+    memory_free(connection->cors);
     connection->parser = NULL;
+    connection->cors = NULL;
     if (closed) memory_free(connection);
 }
 
@@ -57,9 +60,22 @@ static bool is_overdue(const struct web_connection *connection, uint64_t now_ms)
     uint64_t idle_ms = connection->base.server->settings->http_idle_ms;
     bool wastes_reserve = connection->base.reserved && !connection->busy;
     if (wastes_reserve && now_ms - net_stream_active_ms(connection->base.stream) > RESERVED_MS) return true;
+    if (connection->live && connection->base.ended) return true; /* the client left before its stream began */
     if (net_stream_queued(connection->base.stream) > 0)
         return now_ms - net_stream_active_ms(connection->base.stream) > idle_ms;
     return !connection->busy && now_ms - connection->quiet_since_ms > idle_ms;
+}
+
+/* api.authenticate and handlers decide only once about a stream. So the stream ends after a deploy, and a user's stream
+ * also after user_stream_ms. A handler's own events may not be resumable, so they last until the user's `expires`. */
+static bool must_ask_again(const struct web_connection *connection)
+{
+    const struct server *server = connection->base.server;
+    const struct access *access = &connection->base.principal.access;
+    if (!connection->endless || (access->role != ROLE_USER && connection->stats == NULL)) return false;
+    if (connection->stats_outline != server->app.outlines) return true;
+    return access->role == ROLE_USER && (connection->source.gone != NULL || access->user_until_ms == 0) &&
+           net_now_us() - connection->began_us > server->settings->user_stream_ms * 1000;
 }
 
 static void sweep(uv_timer_t *timer)
@@ -70,7 +86,12 @@ static void sweep(uv_timer_t *timer)
         next = LIST_NEXT(at, link);
         if (at->type != &web_type) continue;
         any = true;
-        if (is_overdue((struct web_connection *)at, net_turn_ms(server->net))) web_close(at);
+        if (is_overdue((struct web_connection *)at, net_turn_ms(server->net))) {
+            web_close(at);
+        } else if (must_ask_again((struct web_connection *)at)) {
+            buffer_append_text(net_stream_output(at->stream), "retry: 100\n\n"); /* client.js knows this line */
+            connection_finish(at);
+        }
     }
     if (!any) uv_timer_stop(timer);
 }
@@ -83,23 +104,29 @@ static void refuse(struct web_connection *connection, enum error_code code, cons
     int status = http_error_status(connection->parser, code);
     log_write(LOG_LEVEL_DEBUG, "http", "refused a request from %s: %s", net_stream_name(connection->base.stream),
               error->text);
-    http_write_error(net_stream_output(connection->base.stream), code, status, error->text, false, false);
+    cors_prepare(connection, http_head(connection->parser));
+    http_write_error(net_stream_output(connection->base.stream), code, status, error->text, connection->cors, false,
+                     false);
     connection_finish(&connection->base);
 }
 
-enum error_code web_identify(struct web_connection *connection, const struct http_request *http, struct error *error)
+enum error_code web_identify(struct web_connection *connection, const struct http_request *http, bool for_app,
+                             struct error *error)
 {
-    enum error_code code = auth_identify_http(connection->base.server, &connection->base.principal, http, error);
+    enum error_code code =
+        auth_identify_http(connection->base.server, &connection->base.principal, http, for_app, error);
     if (code != ERROR_OK) connection_deny(&connection->base, http->path);
     return code;
 }
 
-/* A body is kept in memory until it is complete. So anonymous clients may send one only if the app is public. */
+/* A body is kept in memory until it is complete. So anonymous clients may send one only if the app is public,
+ * or may have users. */
 static bool may_send_body(struct web_connection *connection, struct error *error)
 {
     const struct http_request *head = http_head(connection->parser);
     if (head == NULL || outline_is_public(connection->base.server->app.outline)) return true;
-    if (web_identify(connection, head, error) != ERROR_OK) return false;
+    if (auth_may_be_user(connection->base.server, head)) return true;
+    if (web_identify(connection, head, false, error) != ERROR_OK) return false;
     if (!connection_is_anonymous(&connection->base)) return true;
     connection_deny(&connection->base, head->path);
     error_set(error, ERROR_UNAUTHORIZED, "this needs a token: `moonclave token` makes one");
@@ -190,6 +217,7 @@ static void ended(void *context)
 {
     struct web_connection *connection = context;
     connection->base.ended = true;
+    pending_client_ended(connection->base.server, &connection->base.pending);
     if (!connection->busy && net_stream_input(connection->base.stream).size > 0)
         connection_wake(connection); /* the rest of its input may complete a request */
     else if (!connection->busy || connection->live)
@@ -232,6 +260,7 @@ void web_accept(struct server *server, struct net_stream *stream, web_handler *h
     connection->parser = http_connection_new(&limits);
     connection->handler = handler;
     connection->quiet_since_ms = net_turn_ms(server->net);
+    if (server->options.app_only) return; /* the tests of an app must not depend on real time */
     if (uv_is_active((uv_handle_t *)&server->sweep_timer)) return;
     uint64_t every_ms = server->settings->http_idle_ms / 8;
     if (every_ms < SWEEP_MS_MIN) every_ms = SWEEP_MS_MIN;
@@ -244,14 +273,18 @@ void web_accept(struct server *server, struct net_stream *stream, web_handler *h
 /* Can another request follow this answer? */
 static bool keeps_alive(const struct web_connection *connection)
 {
-    return http_keep_alive(connection->parser) && !connection->base.server->stopping && !connection->base.reserved;
+    const struct server *server = connection->base.server;
+    return http_keep_alive(connection->parser) && !server->leaving && !connection->base.reserved;
 }
 
 static void count_response(const struct web_connection *connection, int status)
 {
     struct server_metrics *metrics = &connection->base.server->metrics;
     metrics->responses[status >= 100 && status < 600 ? status / 100 : 0]++;
-    histogram_observe(&metrics->http[connection->route], net_now_us() - connection->began_us);
+    uint64_t took_us = net_now_us() - connection->began_us;
+    histogram_observe(&metrics->http[connection->route], took_us);
+    if (connection->stats != NULL && connection->stats_outline == connection->base.server->app.outlines)
+        stats_count(connection->stats, took_us * 1000, status >= 500, status >= 400);
 }
 
 /* Ends the current request, so that the next one may follow. */
@@ -259,6 +292,7 @@ static void answered(struct web_connection *connection)
 {
     connection->busy = connection->live = false;
     connection->source = (struct web_source){0};
+    if (connection->base.principal.streams != NULL) users_end_streams(&connection->base.principal);
     connection->quiet_since_ms = net_turn_ms(connection->base.server->net);
     if (!keeps_alive(connection)) {
         connection_finish(&connection->base);
@@ -269,6 +303,13 @@ static void answered(struct web_connection *connection)
 
 void web_send(struct web_connection *connection, const struct http_response *response)
 {
+    struct slice failure;
+    if (connection->endless) {
+        if (response->status >= 400 && mp_map_get(response->body, "error", &failure))
+            live_write_json(net_stream_output(connection->base.stream), "event: failed\ndata: ", failure);
+        connection_finish(&connection->base);
+        return;
+    }
     if (response->kind == HTTP_BODY_VALUE && json_has_too_many_floats(response->body)) {
         struct buffer error = {0};
         reply_write_error(&error, ERROR_INTERNAL, JSON_FLOATS_TEXT);
@@ -279,7 +320,8 @@ void web_send(struct web_connection *connection, const struct http_response *res
     assert(connection->busy && connection->base.stream != NULL);
     bool keep_alive = keeps_alive(connection);
     struct http_response sent = *response;
-    sent.origin = connection->origin;
+    sent.cors = connection->cors;
+    sent.is_private = connection->base.principal.access.role == ROLE_USER;
     bool head_only = http_head_only(connection->parser);
     enum answer_format format = sent.kind == HTTP_BODY_VALUE ? ANSWER_JSON : ANSWER_BYTES;
     struct net_shared *body =
@@ -299,8 +341,11 @@ void web_send_error(struct web_connection *connection, int status, const char *a
     struct mp_map map = mp_map_begin(&body);
     mp_write_raw(mp_put(&map, "error"), error->body);
     const struct http_header header = {slice_text("allow"), slice_text(allowed != NULL ? allowed : "")};
-    const struct http_response response = {status, &header, allowed != NULL, HTTP_BODY_VALUE, buffer_slice(&body),
-                                           NULL};
+    const struct http_response response = {.status = status,
+                                           .headers = &header,
+                                           .header_count = allowed != NULL,
+                                           .kind = HTTP_BODY_VALUE,
+                                           .body = buffer_slice(&body)};
     web_send(connection, &response);
     buffer_deinit(&body);
 }
@@ -321,16 +366,22 @@ static bool is_failure(struct slice value, struct slice *failure)
     return mp_get_string(*failure, "code", &code) && slice_equal(code, slice_text(error_name(ERROR_COMMAND_FAILED)));
 }
 
-static void send_failure_to_log(struct web_connection *connection, int status, struct slice failure)
+const struct reply *web_hide_failure(const struct web_connection *connection, struct slice failure)
 {
     struct slice message = slice_text(""), traceback = message;
     (void)mp_get_string(failure, "message", &message);
     (void)mp_get_string(failure, "traceback", &traceback);
-    log_write(LOG_LEVEL_ERROR, "app", "a command or query for %s failed: %.*s | %.*s",
+    char id[LOG_ID_SIZE];
+    log_new_id(id);
+    log_write(LOG_LEVEL_ERROR, "app", "id %s: a command or query for %s failed: %.*s | %.*s", id,
               net_stream_name(connection->base.stream), (int)message.size, (const char *)message.data,
               (int)traceback.size, (const char *)traceback.data);
-    const char *text = "a command or query of the app failed, and changed nothing: the node's log says where and why";
-    web_send_error(connection, status, NULL, server_error(connection->base.server, ERROR_COMMAND_FAILED, text));
+    struct server *server = connection->base.server;
+    buffer_clear(&server->error_body);
+    reply_write_logged(&server->error_body, ERROR_COMMAND_FAILED, id,
+                       "a command or query of the app failed, and changed nothing: find this id in the node's log");
+    server->error = (struct reply){ERROR_COMMAND_FAILED, buffer_slice(&server->error_body)};
+    return &server->error;
 }
 
 void web_send_routed(struct web_connection *connection, const struct http_response *response)
@@ -340,7 +391,7 @@ void web_send_routed(struct web_connection *connection, const struct http_respon
         web_close(connection);
     else if (response->status >= 400 && response->kind == HTTP_BODY_VALUE &&
              connection->base.principal.access.role < ROLE_OPERATE && is_failure(response->body, &failure))
-        send_failure_to_log(connection, response->status, failure);
+        web_send_error(connection, response->status, NULL, web_hide_failure(connection, failure));
     else
         web_send(connection, response);
 }
@@ -349,9 +400,8 @@ static void relay_answered(const struct pending *pending, const struct reply *re
 {
     struct web_connection *connection = pending->owner;
     if (reply->code == ERROR_COMMAND_FAILED && connection->base.principal.access.role < ROLE_OPERATE)
-        send_failure_to_log(connection, reply_http_status(reply), reply->body);
-    else
-        web_reply(connection, reply);
+        reply = web_hide_failure(connection, reply->body);
+    web_reply(connection, reply);
 }
 
 void web_relay(struct web_connection *connection, const struct request *request)
@@ -396,7 +446,7 @@ void web_begin_body(struct web_connection *connection, const char *headers, uint
     struct buffer *out = net_stream_output(connection->base.stream);
     assert(connection->busy);
     buffer_append_format(out, "HTTP/1.1 200 OK\r\n%s", headers);
-    http_write_origin(out, connection->origin);
+    if (connection->cors != NULL) buffer_append_text(out, connection->cors);
     if (size == WEB_ENDLESS || !keeps_alive(connection)) buffer_append_text(out, "connection: close\r\n");
     if (size != WEB_ENDLESS) buffer_append_format(out, "content-length: %" PRIu64 "\r\n", size);
     buffer_append_text(out, "\r\n");
@@ -413,6 +463,29 @@ void web_begin_events(struct web_connection *connection)
     buffer_append_text(net_stream_output(connection->base.stream), "retry: 1000\n\n");
     connection->endless = true;
     release_memory(connection);
+}
+
+enum error_code web_still_valid(struct web_connection *connection, struct error *error)
+{
+    struct connection *base = &connection->base;
+    return auth_recheck(base->server, &base->principal)
+               ? ERROR_OK
+               : auth_still_valid(base->server, &base->principal.access, error);
+}
+
+enum error_code web_write_events(struct web_connection *connection, struct slice text, void (*wanted)(void *context),
+                                 void *context, struct error *error)
+{
+    if (web_still_valid(connection, error) != ERROR_OK) return error->code;
+    if (!connection->endless) {
+        if (users_add_streams(connection->base.server, &connection->base.principal, 1, error) != ERROR_OK)
+            return error->code;
+        web_begin_events(connection);
+    }
+    connection->live = true;
+    connection->source = (struct web_source){.wanted = wanted, .context = context};
+    web_write(connection, text, false);
+    return ERROR_OK;
 }
 
 void web_write(struct web_connection *connection, struct slice bytes, bool last)

@@ -27,7 +27,9 @@ struct web_connection {
     uint64_t quiet_since_ms;  /* no whole request has come since then */
     uint64_t began_us;        /* when the current request was complete */
     enum metrics_route route; /* under which the metrics count that request */
-    const char *origin;       /* of the web page that asks and may read the answer; null: none */
+    struct stats *stats;      /* of that request's route of api.lua; null: it has none */
+    uint64_t stats_outline;   /* `stats` is valid while server_app.outlines has this value */
+    char *cors;               /* owned; for http_response.cors of that request's answer */
 };
 
 /* ---- connection.c ---- */
@@ -35,10 +37,14 @@ struct web_connection {
 void web_accept(struct server *server, struct net_stream *stream, web_handler *handler); /* takes the stream */
 void web_close(void *connection); /* closes at once: the rest of the answer is not sent */
 /* Sets the client's identity from the request, and records a refusal. See auth_identify_http. */
-enum error_code web_identify(struct web_connection *connection, const struct http_request *http, struct error *error);
+enum error_code web_identify(struct web_connection *connection, const struct http_request *http, bool for_app,
+                             struct error *error);
 void web_send(struct web_connection *connection, const struct http_response *response);
 /* Answers with an error and this status. `allowed` is the value of an Allow header, or null. */
 void web_send_error(struct web_connection *connection, int status, const char *allowed, const struct reply *error);
+
+/* Logs a `command_failed`, and returns the error that a client gets who may not see its text and traceback. */
+const struct reply *web_hide_failure(const struct web_connection *connection, struct slice failure);
 
 /* Begins an answer whose body comes from connection->source. `headers` are whole lines. `size` is that of the body, or
  * WEB_ENDLESS if the body ends with the connection. */
@@ -50,20 +56,27 @@ void web_write(struct web_connection *connection, struct slice bytes, bool last)
 /* Returns where to append to an endless body. Null: the client is behind, and `wanted` follows. */
 struct buffer *web_body(struct web_connection *connection);
 
+/* ---- ../live.c ---- */
+
+/* Does live_begin, or refuses the request if its user has too many live queries. */
+void web_begin_live(struct web_connection *connection, const struct request *query, const struct live_options *how);
+
+/* ---- cors.c ---- */
+
+/* Sets connection->cors for the answer to this request, which is null if its head is not known. */
+void cors_prepare(struct web_connection *connection, const struct http_request *http);
+bool cors_is_preflight(const struct http_request *http);
+void cors_answer_preflight(struct web_connection *connection);
+
 /* ---- static.c ---- */
 
-/* Answers with a file of the node's page or of the guide. Returns false if the request is for something else. */
+/* Answers with a file of the app's public/, of the node's page or of the guide. Returns false if the request is for
+ * something else. */
 bool static_serve(struct web_connection *connection, const struct http_request *http);
 
 /* ---- download.c ---- */
 
 /* Answers with a backup. OVERLOADED: too many backups are open. */
 enum error_code download_begin(struct web_connection *connection, const struct request *options, struct error *error);
-
-/* ---- browse.c ---- */
-
-/* Answers with one page of a table of the state. `asked` is a msgpack map, or empty.
- * BAD_REQUEST, NOT_FOUND, UNAVAILABLE. */
-enum error_code browse_state(struct web_connection *connection, struct slice asked, struct error *error);
 
 #endif

@@ -28,6 +28,19 @@ void web_refuse(struct web_connection *connection, const struct http_request *ht
 void web_send_routed(struct web_connection *connection, const struct http_response *response);
 /* Submits the command of cluster.relay, and answers with its reply. */
 void web_relay(struct web_connection *connection, const struct request *request);
+/* Answers with the live query that a handler has returned. `query` is its body. */
+void web_relay_live(struct web_connection *connection, const struct http_request *http, struct slice query);
+/* Begins or continues an answer of server-sent events, and calls `wanted` when the text has been sent. Any other answer
+ * ends the stream, an error with the event `failed`. After an error here, the caller must give such an answer.
+ * UNAUTHORIZED: see web_still_valid. OVERLOADED: the user has too many streams. */
+enum error_code web_write_events(struct web_connection *connection, struct slice text, void (*wanted)(void *context),
+                                 void *context, struct error *error);
+/* UNAUTHORIZED: the credentials with which the request came have expired or were revoked. */
+enum error_code web_still_valid(struct web_connection *connection, struct error *error);
+/* Goes on with a request for which api.authenticate has given this answer (server/users.h). `current` is false if the
+ * answer may come from an earlier version of the app. */
+void web_authenticated(struct web_connection *connection, const struct http_request *http, struct slice answer,
+                       bool current);
 /* Checks the client's role and routes its request, from the beginning. */
 void web_dispatch(struct web_connection *connection, const struct http_request *http);
 

@@ -6,6 +6,7 @@
 #include "server/http/connection.h"
 #include "server/operations.h"
 #include "server/options.h"
+#include "server/users.h"
 
 struct call {
     struct server *server;
@@ -103,6 +104,19 @@ static enum error_code check_wait(const struct fsm *fsm, struct slice arguments,
                      "with live. If the query has an argument named wait, declare it in fsm.arguments");
 }
 
+/* Refuses a command without a key or a session if api.require_key covers it. api/load.lua does the same for routes. */
+static enum error_code check_key(const struct outline *outline, const struct request *request, struct error *error)
+{
+    struct mp_reader reader = mp_reader_of(request->body);
+    struct slice name;
+    if (request->kind != REQUEST_COMMAND || request->session != 0 || !mp_read_array(&reader, &(uint32_t){0}) ||
+        !mp_read_string(&reader, &name) || !outline_requires_key(outline, name))
+        return ERROR_OK;
+    return error_set(error, ERROR_BAD_REQUEST,
+                     "this command needs the header Idempotency-Key: send a new random text, such as a UUID, and the "
+                     "same one in each retry");
+}
+
 static enum error_code submit(const struct call *call, struct error *error)
 {
     const struct http_request *http = call->http;
@@ -116,17 +130,31 @@ static enum error_code submit(const struct call *call, struct error *error)
     if (code == ERROR_OK)
         code = is_session ? write_session(call, &request, &body, error)
                           : write_call(call, buffer_slice(&arguments), &body, error);
+    if (code == ERROR_OK) call_add_user(&body, http->access->user);
     request.body = buffer_slice(&body);
     if (code == ERROR_OK) code = connection_may_call(&call->connection->base, &request, error);
+    if (code == ERROR_OK) code = check_key(call->server->app.outline, &request, error);
     if (code == ERROR_OK && arguments.size > 0)
         code = check_wait(call->server->fsm, buffer_slice(&arguments), request.body, error);
-    call->connection->live = code == ERROR_OK && live.asked;
-    if (call->connection->live)
-        live_begin(&call->connection->base, 0, &request, &live);
+    if (code == ERROR_OK && live.asked)
+        web_begin_live(call->connection, &request, &live);
+    else if (code == ERROR_OK && http->access->role == ROLE_USER)
+        web_relay(call->connection, &request);
     else if (code == ERROR_OK)
-        host_submit(call->server->host, web_wait(call->connection), &request);
+        pending_pass(call->server, web_wait(call->connection), &request);
     buffer_deinit(&arguments);
     buffer_deinit(&body);
+    return code;
+}
+
+static enum error_code submit_many(const struct call *call, struct error *error)
+{
+    struct request options = {.kind = REQUEST_QUERY};
+    struct buffer list = {0};
+    enum error_code code = options_read_query(call->http->query, &options, NULL, error);
+    if (code == ERROR_OK) code = read_json(call, true, &list, error);
+    if (code == ERROR_OK) code = live_begin_many(call->connection, &options, buffer_slice(&list), error);
+    buffer_deinit(&list);
     return code;
 }
 
@@ -140,7 +168,7 @@ static void report(const struct call *call)
     struct buffer out = {0};
     int status = operation_write_report(call->server, call->operation->report, &out) ? 200 : 503;
     const struct http_response response = {
-        status, &type, is_text, is_text ? HTTP_BODY_BYTES : HTTP_BODY_VALUE, buffer_slice(&out), NULL};
+        status, &type, is_text, is_text ? HTTP_BODY_BYTES : HTTP_BODY_VALUE, buffer_slice(&out), NULL, false};
     web_send(call->connection, &response);
     buffer_deinit(&out);
 }
@@ -164,11 +192,13 @@ static enum error_code describe_app(const struct call *call, struct error *error
 
 static enum error_code browse(const struct call *call, struct error *error)
 {
-    struct buffer asked = {0};
+    struct buffer asked = {0}, page = {0};
     if (call->http->query.size > 0)
         return error_set(error, ERROR_BAD_REQUEST, "this path has no parameters: send the options as a JSON body");
     enum error_code code = call->http->body.size > 0 ? read_json(call, false, &asked, error) : ERROR_OK;
-    if (code == ERROR_OK) code = browse_state(call->connection, buffer_slice(&asked), error);
+    if (code == ERROR_OK) code = browse_state(call->connection->base.server, buffer_slice(&asked), &page, error);
+    if (code == ERROR_OK) web_reply(call->connection, &(struct reply){ERROR_OK, buffer_slice(&page)});
+    buffer_deinit(&page);
     buffer_deinit(&asked);
     return code;
 }
@@ -177,7 +207,11 @@ static enum error_code serve(const struct call *call, struct error *error)
 {
     enum operation_does does = call->operation->does;
     struct request options = {0};
-    if (does == OPERATION_SUBMIT) return submit(call, error);
+    bool describes = does == OPERATION_OPENAPI || (does == OPERATION_REPORT && call->operation->report == REPORT_APP);
+    if (call->server->options.app_only && operation_access(call->operation) != ACCESS_CLIENTS && !describes)
+        return error_set(error, ERROR_NOT_FOUND, "the test kit does not serve the routes for operators");
+    if (does == OPERATION_SUBMIT)
+        return call->operation->kind == REQUEST_LIVE ? submit_many(call, error) : submit(call, error);
     if (does == OPERATION_STATE) return browse(call, error);
     if (does == OPERATION_OPENAPI) return describe_app(call, error);
     if (does == OPERATION_EVENTS) return subscribers_stream(call->connection, call->http, error);
@@ -185,7 +219,7 @@ static enum error_code serve(const struct call *call, struct error *error)
     if (!is_probe && options_read_query(call->http->query, &options, NULL, error) != ERROR_OK) return error->code;
     if (does == OPERATION_BACKUP) return download_begin(call->connection, &options, error);
     if (does == OPERATION_OVERVIEW)
-        call->server->ports.overview(call->server->ports.context, call->connection);
+        call->server->ports.overview(call->server->ports.context, web_wait(call->connection));
     else
         report(call);
     return ERROR_OK;
@@ -224,8 +258,10 @@ static void route(struct web_connection *connection, const struct http_request *
     bool needs_roles = server->app.api_loading && asked != NULL &&
                        (asked->does == OPERATION_OPENAPI ||
                         (http->access->role < ROLE_ADMIN && operation_access(asked) == ACCESS_CLIENTS));
-    if (needs_roles || outline_serves(server->app.outline, http, segments_of(operation), &path_known)) {
-        server->api.serve(server->api.context, connection, http, segments_of(operation));
+    connection->stats = outline_serves(server->app.outline, http, segments_of(operation), &path_known);
+    connection->stats_outline = server->app.outlines;
+    if (needs_roles || connection->stats != NULL) {
+        server->api.serve(server->api.context, connection, http, segments_of(operation), false);
     } else if (asked != NULL) {
         const struct call call = {server, connection, http, asked, rest};
         if (serve(&call, &error) != ERROR_OK) web_refuse(connection, http, error.code, error.text);
@@ -256,39 +292,52 @@ static struct slice address_of(const struct web_connection *connection)
     return slice_of(name + skipped, size - skipped);
 }
 
-/* Answers what a browser asks before it sends a request of another origin (CORS preflight in the Fetch standard).
- * Returns false for any other request. */
-static bool answer_preflight(struct web_connection *connection, const struct http_request *http)
+/* Is it a preflight for an OPTIONS route of the app? That needs no token, because browsers send none. */
+static bool is_routed_preflight(const struct server *server, const struct http_request *http,
+                                const struct operation *operation)
 {
-    struct slice method;
-    if (connection->origin == NULL || !slice_equal(http->method, slice_text("OPTIONS")) ||
-        http_single_header(http, "access-control-request-method", &method, NULL) != ERROR_OK || method.size == 0)
-        return false;
-    const struct http_header headers[] = {
-        {slice_text("access-control-allow-methods"), slice_text("GET, HEAD, POST, PUT, PATCH, DELETE")},
-        {slice_text("access-control-allow-headers"),
-         slice_text("authorization, content-type, idempotency-key, moonclave-session, moonclave-sequence, "
-                    "last-event-id")},
-        {slice_text("access-control-max-age"), slice_text("600")},
-    };
-    web_send(connection, &(struct http_response){.status = 204, .headers = headers, .header_count = 3});
-    return true;
+    return cors_is_preflight(http) && outline_serves(server->app.outline, http, segments_of(operation), &(bool){false});
+}
+
+/* Is the request for a command or query, or for a path that only a route of the app can serve? */
+static bool is_for_app(const struct operation *operation)
+{
+    return operation_access(operation) == ACCESS_CLIENTS && (operation == NULL || operation->kind != REQUEST_SESSION);
 }
 
 static enum error_code admit(struct web_connection *connection, const struct http_request *http,
                              const struct operation *operation, struct error *error)
 {
     const struct operation *asked = operation_with_verb(operation, http->method);
+    const struct outline *outline = connection->base.server->app.outline;
     /* The app's own routes need the role that their verb suggests. */
     enum role needed = slice_is_listed(http->method, "GET, HEAD") ? ROLE_READ : ROLE_WRITE;
     if (asked != NULL) needed = asked->role;
-    if (operation == NULL && outline_is_public(connection->base.server->app.outline)) needed = ROLE_ANYBODY;
-    if (web_identify(connection, http, error) != ERROR_OK) return error->code;
+    if (operation == NULL && outline_is_public(outline)) needed = ROLE_ANYBODY;
+    /* connection_may_call checks the names that users call. It is not asked if a route replaces the operation. */
+    if (http->access->role <= ROLE_USER && asked != NULL && is_for_app(asked) && outline_authenticates(outline) &&
+        !outline_serves(outline, http, segments_of(operation), &(bool){false}))
+        needed = ROLE_USER;
+    if (is_routed_preflight(connection->base.server, http, operation)) needed = ROLE_ANYBODY;
     return connection_admit(&connection->base, operation, needed, http->path, error);
 }
 
-void web_dispatch(struct web_connection *connection, const struct http_request *request)
+/* Until the node knows the app, it must not tell a user that its credentials are wrong, or serve it without them, or
+ * ask a visitor for a token. The error is always one that sends the client to another node, where api.lua may load. */
+static enum error_code check_app_known(const struct server *server, struct error *error)
 {
+    if (!server->caught_up)
+        return error_set(error, ERROR_UNAVAILABLE, "this node has not caught up since its start: try again");
+    if (outline_authenticates(server->app.outline) || connections_know_roles(server, error) == ERROR_OK)
+        return ERROR_OK;
+    return error->code = ERROR_UNAVAILABLE;
+}
+
+/* `answer` is empty if api.authenticate has not run for this request. */
+void web_authenticated(struct web_connection *connection, const struct http_request *request, struct slice answer,
+                       bool current)
+{
+    struct principal *principal = &connection->base.principal;
     struct server *server = connection->base.server;
     struct http_request http = *request;
     struct slice rest;
@@ -297,14 +346,40 @@ void web_dispatch(struct web_connection *connection, const struct http_request *
     http.address = address_of(connection);
     http.access = &connection->base.principal.access;
     connection->route = operation_route(operation);
-    connection->origin = auth_origin(server, &http);
-    if (answer_preflight(connection, &http) || (operation == NULL && static_serve(connection, &http))) return;
-    if (operation == NULL && server->app.api_loading)
-        server->api.serve(server->api.context, connection, &http, 0); /* waits for the new routes */
-    else if (admit(connection, &http, operation, &error) == ERROR_OK)
+    connection->stats = NULL;
+    cors_prepare(connection, &http);
+    if (operation == NULL && static_serve(connection, &http)) return;
+    bool for_app = is_for_app(operation);
+    bool may_be_user = for_app && auth_may_be_user(server, &http) && !cors_is_preflight(&http);
+    if (server->app.api_loading && operation_access(operation) == ACCESS_CLIENTS &&
+        (operation == NULL || may_be_user || auth_page(server, &http).origin.size > 0)) {
+        server->api.serve(server->api.context, connection, &http, 0, false); /* waits for the new api.lua */
+        return;
+    }
+    if (connection->cors != NULL && cors_is_preflight(&http) && !is_routed_preflight(server, &http, operation)) {
+        cors_answer_preflight(connection);
+        return;
+    }
+    enum error_code code = may_be_user ? check_app_known(server, &error) : ERROR_OK;
+    if (code == ERROR_OK) code = web_identify(connection, &http, for_app, &error);
+    if (code == ERROR_OK && operation == NULL && http.access->role == ROLE_ANYBODY)
+        code = check_app_known(server, &error); /* the path may be a page or a public route */
+    if (code == ERROR_OK && may_be_user && answer.size > 0) {
+        code = users_take(server, principal, &http, answer, current, &error);
+        if (code == ERROR_UNAUTHORIZED) connection_deny(&connection->base, http.path);
+    } else if (code == ERROR_OK && may_be_user && !users_recall(server, principal, &http)) {
+        server->api.serve(server->api.context, connection, &http, 0, true);
+        return;
+    }
+    if (code == ERROR_OK && admit(connection, &http, operation, &error) == ERROR_OK)
         route(connection, &http, operation, rest);
     else if (error.code == ERROR_OVERLOADED && !live_is_stream(&http)) /* the limit on clients, not on requests */
         web_send_error(connection, 503, NULL, server_error(server, error.code, error.text));
     else
         web_refuse(connection, &http, error.code, error.text);
+}
+
+void web_dispatch(struct web_connection *connection, const struct http_request *http)
+{
+    web_authenticated(connection, http, (struct slice){0}, false);
 }

@@ -1,14 +1,20 @@
 /*
- * What a browser reads: the node's page (lua/moonclave/web/node) and the guide (lua/moonclave/guide). These files are
- * the same in every copy of the program, so they need no token.
+ * What a browser reads: the app's public/, the node's page (lua/moonclave/web/node) and the guide
+ * (lua/moonclave/guide). None of them needs a token. A path is only looked up among the names of the bundle or of the
+ * library, so it cannot lead to another file.
  *
  * Lua turns a topic of the guide into HTML when it is first asked for. That happens on a thread of libuv's pool, so
  * the loop never waits for it. The process keeps the result.
  */
+#include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "base/uri.h"
+#include "script/bundle.h"
 #include "script/library.h"
 #include "server/http/connection.h"
+
+#include <inttypes.h>
 
 #define FILE_MAX 64
 #define HTML     "text/html; charset=utf-8"
@@ -20,12 +26,16 @@ static const struct site {
     size_t literals;
 } sites[] = {{"/ui/docs", "guide", 1}, {"/ui", "web/node", 1}, {"/docs", "guide", 0}, {"", "web/node", 0}};
 
+/* Other files get their type from their contents: HTML, plain text or bytes. */
+/* clang-format off */
 static const char *const types[][2] = {
-    {".html", HTML},
-    {".css", "text/css; charset=utf-8"},
-    {".js", "text/javascript; charset=utf-8"},
-    {".svg", "image/svg+xml"},
-};
+    {"html", HTML}, {"css", "text/css; charset=utf-8"}, {"js, mjs", "text/javascript; charset=utf-8"},
+    {"json, map", "application/json"}, {"webmanifest", "application/manifest+json"}, {"xml", "application/xml"},
+    {"wasm", "application/wasm"}, {"pdf", "application/pdf"}, {"txt", "text/plain; charset=utf-8"},
+    {"svg", "image/svg+xml"}, {"png", "image/png"}, {"jpg, jpeg", "image/jpeg"}, {"gif", "image/gif"},
+    {"webp", "image/webp"}, {"avif", "image/avif"}, {"ico", "image/x-icon"}, {"woff2", "font/woff2"},
+    {"woff", "font/woff"}, {"ttf", "font/ttf"}, {"mp3", "audio/mpeg"}, {"mp4", "video/mp4"}};
+/* clang-format on */
 
 static struct topic {
     uv_work_t work;
@@ -37,6 +47,28 @@ static struct topic {
     struct topic *next;
 } * topics;
 
+static const char *type_of(const char *name)
+{
+    const char *ending = strrchr(name, '.');
+    for (size_t i = 0; ending != NULL && i < sizeof types / sizeof *types; i++) {
+        if (slice_is_listed(slice_text(ending + 1), types[i][0])) return types[i][1];
+    }
+    return NULL;
+}
+
+/* Links are relative, so the path of a folder needs its slash. */
+static void send_to_folder(struct web_connection *connection, const struct http_request *http)
+{
+    const char *path = (const char *)http->path.data, *slash = memrchr(path, '/', http->path.size);
+    struct buffer url = {0};
+    buffer_append_format(&url, "%.*s/%s", (int)(path + http->path.size - slash - 1), slash + 1,
+                         http->query.size ? "?" : "");
+    buffer_append_slice(&url, http->query);
+    const struct http_header location = {slice_text("location"), buffer_slice(&url)};
+    web_send(connection, &(struct http_response){.status = 302, .headers = &location, .header_count = 1});
+    buffer_deinit(&url);
+}
+
 static void send_text(struct web_connection *connection, const char *type, struct slice text)
 {
     const struct http_header headers[] = {
@@ -47,7 +79,7 @@ static void send_text(struct web_connection *connection, const char *type, struc
         {slice_text("x-content-type-options"), slice_text("nosniff")},
         {slice_text("cache-control"), slice_text("no-cache")},
     };
-    web_send(connection, &(struct http_response){200, headers, 4, HTTP_BODY_BYTES, text, NULL});
+    web_send(connection, &(struct http_response){200, headers, 4, HTTP_BODY_BYTES, text, NULL, false});
 }
 
 /* ---- topics of the guide ---- */
@@ -104,6 +136,53 @@ static void send_topic(struct web_connection *connection, const char *name)
     if (is_made) answer_readers(&topic->work, 0);
 }
 
+/* ---- the app's files ---- */
+
+/* A browser must ask each time whether its copy is current, so that a deploy reaches it at once. */
+static void send_public(struct web_connection *connection, const struct http_request *http, const char *type,
+                        struct slice contents)
+{
+    char tag[20];
+    struct slice known;
+    snprintf(tag, sizeof tag, "\"%016" PRIx64 "\"", hash_bytes(contents.data, contents.size));
+    bool unchanged = http_single_header(http, "if-none-match", &known, NULL) == ERROR_OK && known.size > 0 &&
+                     (memmem(known.data, known.size, tag, strlen(tag)) != NULL || slice_is_word(known, "*"));
+    const struct http_header headers[] = {
+        {slice_text("etag"), slice_text(tag)},
+        {slice_text("cache-control"), slice_text("no-cache")},
+        {slice_text("x-content-type-options"), slice_text("nosniff")},
+        {slice_text("content-type"), slice_text(type != NULL ? type : "")},
+    };
+    web_send(connection, &(struct http_response){unchanged ? 304 : 200, headers, type != NULL ? 4 : 3,
+                                                 unchanged ? HTTP_BODY_NONE : HTTP_BODY_BYTES, contents, NULL, false});
+}
+
+/* Finds the file whose name is the decoded path followed by `ending`. Leaves that name in server->scratch. */
+static bool find_public(struct server *server, struct slice path, const char *ending, struct slice *contents)
+{
+    struct buffer *name = &server->scratch;
+    buffer_clear(name);
+    buffer_append(name, BUNDLE_PUBLIC, strlen(BUNDLE_PUBLIC) - 1);
+    if (uri_percent_decode(path, false, name) != ERROR_OK || memchr(name->data, 0, name->size) != NULL) return false;
+    buffer_append(name, ending, strlen(ending) + 1);
+    return bundle_file(buffer_slice(&server->app.bundle), (const char *)name->data, contents);
+}
+
+/* A route wins over a file if its first segment is fixed. So a route for every path does not hide the files. */
+static bool serve_public(struct web_connection *connection, const struct http_request *http)
+{
+    struct server *server = connection->base.server;
+    struct slice path = http->path, contents;
+    if (server->app.api_loading || path.size == 0 || path.data[0] != '/' ||
+        outline_serves(server->app.outline, http, 1, &(bool){false}))
+        return false;
+    bool is_file = find_public(server, path, path.data[path.size - 1] == '/' ? "index.html" : "", &contents);
+    if (!is_file && !find_public(server, path, "/index.html", &contents)) return false;
+    const char *type = type_of((const char *)server->scratch.data);
+    is_file ? send_public(connection, http, type, contents) : send_to_folder(connection, http);
+    return true;
+}
+
 /* ---- paths ---- */
 
 static const struct site *site_of(struct slice path)
@@ -125,10 +204,7 @@ static bool send_file(struct web_connection *connection, const char *folder, str
     if (strspn(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != asked.size) return false;
     bool is_topic = strcmp(folder, "guide") == 0 && strchr(name, '.') == NULL;
     if (*name == 0 && !is_topic) strcpy(name, "index.html");
-    const char *ending = strrchr(name, '.'), *type = NULL;
-    for (size_t i = 0; ending != NULL && i < sizeof types / sizeof *types; i++) {
-        if (strcmp(ending, types[i][0]) == 0) type = types[i][1];
-    }
+    const char *type = type_of(name);
     snprintf(file, sizeof file, "moonclave/%s/%s%s", folder, name, is_topic ? ".md" : "");
     struct buffer text = {0};
     bool found = *name == 0 || ((is_topic || type != NULL) && library_read(file, &text));
@@ -140,20 +216,39 @@ static bool send_file(struct web_connection *connection, const char *folder, str
     return found;
 }
 
+/* The page of any site may import the client, because it is the same in every copy of the program. */
+static bool send_client(struct web_connection *connection, struct slice path)
+{
+    bool is_module = slice_equal(path, slice_text("/v1/client.js"));
+    if (!is_module && !slice_equal(path, slice_text("/v1/client.d.ts"))) return false;
+    const struct http_header headers[] = {
+        {slice_text("content-type"), slice_text(is_module ? type_of("client.js") : "application/typescript")},
+        {slice_text("cache-control"), slice_text("no-cache")},
+        {slice_text("access-control-allow-origin"), slice_text("*")},
+    };
+    struct buffer text = {0};
+    library_read(is_module ? "moonclave/web/client/client.js" : "moonclave/web/client/client.d.ts", &text);
+    size_t count = connection->cors == NULL ? 3 : 2; /* browsers refuse two origins */
+    web_send(connection,
+             &(struct http_response){200, headers, count, HTTP_BODY_BYTES, buffer_slice(&text), NULL, false});
+    buffer_deinit(&text);
+    return true;
+}
+
 bool static_serve(struct web_connection *connection, const struct http_request *http)
 {
     const struct server_app *app = &connection->base.server->app;
     const struct site *site = site_of(http->path);
     bool path_known;
-    if (site == NULL || !slice_is_listed(http->method, "GET, HEAD")) return false;
+    if (!slice_is_listed(http->method, "GET, HEAD")) return false;
+    if (send_client(connection, http->path)) return true;
+    if ((site == NULL || site->literals == 0) && serve_public(connection, http)) return true;
+    if (site == NULL) return false;
     if (site->literals == 0 && (!app->loaded || app->load_due || app->api_loading)) return false;
     if (outline_serves(app->outline, http, site->literals, &path_known)) return false;
     size_t size = strlen(site->path) + 1;
     if (http->path.size >= size)
         return send_file(connection, site->folder, slice_of(http->path.data + size, http->path.size - size));
-    char folder[16]; /* links are relative, so the path needs its slash */
-    snprintf(folder, sizeof folder, "%s/", strrchr(site->path, '/') + 1);
-    const struct http_header location = {slice_text("location"), slice_text(folder)};
-    web_send(connection, &(struct http_response){.status = 302, .headers = &location, .header_count = 1});
+    send_to_folder(connection, http);
     return true;
 }

@@ -122,21 +122,41 @@ void info_config(struct redis_call *call)
     }
 }
 
-__attribute__((format(printf, 4, 5))) static void info_section(const struct redis_call *call, struct buffer *out,
-                                                               const char *name, const char *format, ...)
+static bool is_asked(const struct redis_call *call, const char *name)
 {
-    char text[512];
     bool asked = call->count == 1;
     for (size_t i = 1; i < call->count; i++) {
         struct slice word = call->words[i];
         asked |= slice_is_word(word, name) || slice_is_word(word, "all") || slice_is_word(word, "default") ||
                  slice_is_word(word, "everything");
     }
+    return asked;
+}
+
+__attribute__((format(printf, 4, 5))) static void info_section(const struct redis_call *call, struct buffer *out,
+                                                               const char *name, const char *format, ...)
+{
+    char text[512];
     va_list arguments;
     va_start(arguments, format);
     vsnprintf(text, sizeof text, format, arguments);
     va_end(arguments);
-    if (asked) buffer_append_format(out, "%s# %s\r\n%s\r\n", out->size > 0 ? "\r\n" : "", name, text);
+    if (is_asked(call, name)) buffer_append_format(out, "%s# %s\r\n%s\r\n", out->size > 0 ? "\r\n" : "", name, text);
+}
+
+/* Describes the tables db0 to db15 of the state. INFO never waits, so during a long command it repeats its counts. */
+static void info_keyspace(struct redis *redis, struct buffer *out)
+{
+    buffer_append_format(out, "%s# Keyspace\r\n", out->size > 0 ? "\r\n" : "");
+    for (unsigned i = 0; i < REDIS_DATABASES; i++) {
+        struct fsm_key_counts *counts = &redis->keyspace[i];
+        char name[16];
+        snprintf(name, sizeof name, "db%u", i);
+        if (!host_machine_busy(redis->server->host)) *counts = fsm_count_keys(redis->server->fsm, name);
+        if (counts->keys > 0)
+            buffer_append_format(out, "%s:keys=%" PRIu64 ",expires=%" PRIu64 ",avg_ttl=0\r\n", name, counts->keys,
+                                 counts->expiries);
+    }
 }
 
 /* Every node takes writes, so each says that it is a master. */
@@ -160,6 +180,7 @@ void info_server(struct redis_call *call)
                  redis->last_id, server->metrics.redis_commands);
     info_section(call, &text, "Replication", "role:master\r\nmoonclave_is_leader:%d", host_is_leader(server->host));
     info_section(call, &text, "Cluster", "cluster_enabled:0");
+    if (is_asked(call, "Keyspace")) info_keyspace(call->client->redis, &text);
     resp_verbatim(&call->out, buffer_slice(&text));
     buffer_deinit(&text);
 }

@@ -142,6 +142,7 @@ struct redis {
     struct redis_messages messages;
     const struct receivers *matched; /* for the batch whose replies are being written; null: no pattern matches */
     struct turn_steps steps[WALKS];
+    struct fsm_key_counts keyspace[REDIS_DATABASES]; /* as INFO last counted them */
 };
 
 /* A command that is being served. `out` takes a reply that the node gives itself. */

@@ -88,7 +88,11 @@ bool sim_agrees(struct sim *sim, bool all)
         }
         if (!all && !node_up(node)) continue;
         if (!has_all(node, last, ticks(leader))) return missing(sim, node, "has not applied everything");
-        if (all && ticks(leader) && !host_ready(node->host)) return missing(sim, node, "is not ready");
+        struct host_tables tables = host_tables(node->host);
+        if (all && tables.declared && (ticks(leader) ? !tables.readable : tables.reached < last))
+            return missing(sim, node, "has not written all rows");
+        bool unsettled = ticks(leader) || node->turn_scheduled; /* a node becomes ready at the end of a turn */
+        if (all && unsettled && !host_ready(node->host)) return missing(sim, node, "is not ready");
         if (all && sim->extension && !sim->extension->is_repaired(&sim->nodes[n]))
             return missing(sim, node, "has a wrong or disputed state");
         char address[ADDRESS_MAX + 1] = "";

@@ -57,6 +57,7 @@ static void follow(struct sim_node *node, raft_index index, size_t reply_size)
     sim->ledger.followed = index;
     if (!known) return; /* another check reports this case */
     ledger_record(&sim->ledger, index)->allowed = known->type == RAFT_COMMAND;
+    if (node->front && known->is_once) sim->ledger.records[index].skipped = index <= host_applied(node->host).index;
     if (known->type == RAFT_SETTINGS) settings_follow(sim, index, term);
     deploys_follow(node, index, term, known->type);
     if (sim->extension) sim->extension->follow(node, index, known, reply_size);
@@ -107,8 +108,8 @@ struct sim_entry *ledger_add_entry(struct sim_ledger *ledger, const struct raft_
     struct sim_index_record *record = ledger_record(ledger, entry->index);
     ledger->entries =
         memory_grow(ledger->entries, ledger->entry_count, &ledger->entry_capacity, sizeof *ledger->entries);
-    ledger->entries[ledger->entry_count++] = (struct sim_entry){entry->term, entry->chain, entry->time_ms,
-                                                                entry->type, entry->flags, .next = record->entries};
+    ledger->entries[ledger->entry_count++] = (struct sim_entry){
+        entry->term, entry->chain, entry->time_ms, entry->type, entry->flags, record->entries, 0, entry->session != 0};
     record->entries = (uint32_t)ledger->entry_count;
     return &ledger->entries[ledger->entry_count - 1];
 }

@@ -51,6 +51,7 @@ struct sim_entry {
     uint16_t flags;
     uint32_t next;  /* another entry at this index: its position in ledger.entries + 1; 0: none */
     uint32_t claim; /* the extension's note on its session or key; 0: none */
+    bool is_once;   /* it is in a session or under a key */
 };
 
 /* All that is known of an index. */

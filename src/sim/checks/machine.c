@@ -92,11 +92,13 @@ static void watch_configure(void *context, const struct settings *settings)
     if (machine->inner.configure) machine->inner.configure(machine->inner.context, settings);
 }
 
-/* Returns the operation's number; 0: there is no envelope. */
-static uint64_t take_envelope(struct slice *body)
+/* Returns the operation's number; 0: there is no envelope. The first bytes of a front's request, which has none, are
+ * msgpack, and read as a number in the millions. */
+static uint64_t take_envelope(struct sim *sim, struct slice *body)
 {
     if (body->size < SIM_ENVELOPE) return 0;
     uint64_t number = get_u32(body->data);
+    if (sim->options.front && !clients_find(sim, number)) return 0;
     *body = slice_of(body->data + SIM_ENVELOPE, body->size - SIM_ENVELOPE);
     return number;
 }
@@ -109,7 +111,7 @@ static enum error_code watch_apply(void *context, const struct machine_entry *en
     size_t before = reply->size;
     check_alone(machine, "a command is applied");
     if (!machine->loaded) violate(sim, machine->node, "init_first", "a command is applied before INIT");
-    uint64_t number = take_envelope(&body);
+    uint64_t number = take_envelope(sim, &body);
     if (machine->due_ms <= entry->time_ms)
         violate(sim, machine->node, "timer_on_time", "a command is applied before a timer that is due");
     uint64_t had = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
@@ -125,6 +127,17 @@ static enum error_code watch_apply(void *context, const struct machine_entry *en
     if (max > 0 && has > max && has > had)
         violate(sim, machine->node, "state_bounded", "its state takes %llu bytes; state_bytes_max is %llu",
                 (unsigned long long)has, (unsigned long long)max);
+    if (sim->options.front && number == 0 && entry->index > sim->ledger.applied) {
+        const struct sim_operation operation = {.node = machine->node->number,
+                                                .body = body,
+                                                .outcome = machine->refused_busy ? OUTCOME_DEFINITE : OUTCOME_ANSWERED,
+                                                .code = code,
+                                                .reply = answer,
+                                                .returned_us = sim->world.now_us,
+                                                .index = entry->index,
+                                                .time_ms = entry->time_ms};
+        sim->options.workload->ended(sim->options.workload->context, &operation);
+    }
     check_apply(machine->node, entry, number, body, machine_reply_hash(code, answer),
                 machine->inner.hash(machine->inner.context));
     machine->applied = entry->index;
@@ -141,7 +154,7 @@ static enum error_code watch_query(void *context, struct slice body, struct buff
         violate(machine->node->sim, machine->node, "timers_whole", "a query runs between the timers of an entry");
     if (!machine->loaded) violate(machine->node->sim, machine->node, "init_first", "a query is answered before INIT");
     uint64_t before = machine->inner.hash(machine->inner.context);
-    uint64_t number = state_reading ? 0 : take_envelope(&body); /* a live query has none */
+    uint64_t number = state_reading ? 0 : take_envelope(machine->node->sim, &body); /* a live query has none */
     if (long_calls_postpone(machine->node, NULL, false)) return ERROR_TIMEOUT;
     enum error_code code = machine->inner.query(machine->inner.context, body, reply);
     if (machine->inner.hash(machine->inner.context) != before)
@@ -149,7 +162,14 @@ static enum error_code watch_query(void *context, struct slice body, struct buff
     if (code == ERROR_TIMEOUT) return code;
     if (machine->pace.interrupt) COVER(machine->node->sim, long_queries);
     struct slice answer = slice_of(reply->data + size, reply->size - size);
-    if (!state_reading) clients_queried(machine->node, number, machine_reply_hash(code, answer));
+    struct sim_select_origin origin = {number, machine_reply_hash(code, answer), 0};
+    bool selects = code == ERROR_OK && machine->fsm && machine->inner.selects(machine->fsm);
+    if (selects) {
+        origin.applied = host_applied(machine->node->host).index;
+        origin.hash = hash_pair(origin.hash, origin.applied);
+        buffer_append(reply, &origin, sizeof origin);
+    }
+    if (!state_reading) clients_queried(machine->node, number, origin.hash);
     return code;
 }
 
@@ -190,10 +210,16 @@ static enum error_code watch_fire(void *context, const struct machine_entry *ent
     return code;
 }
 
-static bool watch_saw_time(void *context)
+static bool watch_selects(void *context)
+{
+    const struct sim_machine *machine = context;
+    return machine->inner.selects(machine->inner.context);
+}
+
+static bool watch_saw(void *context, enum machine_seen field)
 {
     struct sim_machine *machine = context;
-    return machine->inner.saw_time(machine->inner.context);
+    return machine->inner.saw(machine->inner.context, field);
 }
 
 static struct machine_pending watch_pending(void *context)
@@ -297,6 +323,15 @@ static const struct state *watch_state(void *context)
     return fsm_state(((struct sim_machine *)context)->fsm);
 }
 
+static struct slice watch_changes(void *context, uint64_t index)
+{
+    struct sim_machine *machine = context;
+    check_alone(machine, "the changes of rows are read");
+    struct slice changes = machine->inner.changes(machine->inner.context, index);
+    if (sim_extension) sim_extension->rows_changed(machine->node, index, changes);
+    return changes;
+}
+
 void machine_begin(struct sim_machine *machine, struct sim_node *node, struct machine *table)
 {
     *machine = (struct sim_machine){.node = node, .due_ms = MACHINE_NEVER};
@@ -328,8 +363,10 @@ void machine_begin(struct sim_machine *machine, struct sim_node *node, struct ma
     if (machine->fsm) {
         table->advance = watch_advance;
         table->fire = watch_fire;
-        table->saw_time = watch_saw_time;
+        table->saw = watch_saw;
+        table->selects = watch_selects;
         table->pending = watch_pending;
+        table->changes = watch_changes;
     }
 }
 

@@ -114,7 +114,8 @@ enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t 
 {
     const struct sim_extension *extension = node->sim->extension;
     if (extension && extension->judge_skipped(node, number, reply->code)) return OUTCOME_DEFINITE;
-    if (!is_by_machine(reply->code) || judge_is_busy(node->sim, reply)) {
+    bool by_select = reply->code == ERROR_TOO_LARGE && op->run_count > 0;
+    if (!(is_by_machine(reply->code) || by_select) || judge_is_busy(node->sim, reply)) {
         judge_error(node, op, reply);
         return error_is_definite(reply->code) ? OUTCOME_DEFINITE : OUTCOME_UNKNOWN;
     }

@@ -3,7 +3,7 @@
  * Only the nodes of such a run measure their disks, and plan them (host/core/space.h).
  *
  * Each disk is drawn a little larger than the plan says that it must be. The state of the extension's machine grows
- * without asking, so an operator enlarges a disk to that size again whenever the node reports that it needs more. The
+ * without asking, so an operator enlarges a disk to that size again whenever the plan needs more. The
  * operator makes room for the log only while a node cannot take snapshots. Otherwise a node that lets its log take the
  * reserve is stuck, and the check of progress fails.
  */
@@ -44,9 +44,7 @@ static void enlarge(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
-    struct limits limits = {0};
-    host_limits(node->host, &limits);
-    uint64_t needed = limits.of[LIMIT_DISK].used, min = host_disk_needed(0, sim->plan.disk_overhead);
+    uint64_t needed = space_needed(&node->host->space), min = host_disk_needed(0, sim->plan.disk_overhead);
     if (sim->options.disk_bytes > 0) disk->capacity_bytes = sim->options.disk_bytes + node->number * min / 4;
     if (needed < min) needed = min;
     if (!takes_snapshots(node)) needed += measure(node).log_bytes;

@@ -46,6 +46,7 @@ void disk_deinit(struct sim_disk *disk)
     blob_unref(disk->configuration);
     snapshots_deinit(&disk->snapshots);
     real_free(disk->real);
+    tables_deinit(&disk->tables);
     *disk = (struct sim_disk){0};
 }
 

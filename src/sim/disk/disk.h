@@ -68,6 +68,22 @@ struct sim_snapshots {
     bool lost; /* the damage has been found, and is beyond repair */
 };
 
+/* The SQL tables (tables.c). */
+#define SIM_TABLES_FOLDER "/tables"
+struct sim_tables {
+    struct vfs_lossy *vfs; /* null: the node has never had tables */
+    char name[24];         /* of the VFS */
+    bool harmed;           /* the extension's faults have cost it the file, and it has no copy yet */
+    raft_index upload;     /* of the backup whose file it has checked, for the extension */
+    /* of this process */
+    struct store_tables *store; /* null: it has given no job yet */
+    struct tables_lane {
+        struct tables_work *queue;
+        size_t count, capacity;
+    } lanes[2];       /* the second has the jobs on TABLES_QUEUE */
+    raft_index index; /* that the file has reached */
+};
+
 struct sim_disk {
     /* durable */
     uint64_t incarnation, cluster;
@@ -76,6 +92,7 @@ struct sim_disk {
     struct sim_log log;
     raft_index committed; /* as noted along with the writes */
     struct sim_snapshots snapshots;
+    struct sim_tables tables;
     enum host_consistency consistency; /* what the host has recorded about its state */
     bool knows_divergence;             /* the node has learned that its state is wrong, and may still have that state */
     /* of this process */
@@ -115,6 +132,9 @@ void disk_note_bootstrap(struct sim_node *node, struct slice configuration, uint
 void disk_note_read(void *context, uint64_t token, raft_index first, raft_index last, size_t bytes_max);
 void disk_note_snapshot(struct sim_node *node, const struct host_snapshot_job *job); /* copies the job */
 void disk_note_measure(void *context, const struct host_release *release);
+void tables_note(void *context, const struct tables_job *job);
+void tables_end_process(struct sim_node *node);
+void tables_deinit(struct sim_tables *tables);
 void disk_report_free(void *report); /* the data of a DISK_REPORT */
 
 void disk_start_host(struct sim_node *node); /* calls host_start with what the real store or the model has durable */

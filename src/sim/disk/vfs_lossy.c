@@ -305,6 +305,22 @@ bool vfs_lossy_file_remove(struct vfs_lossy *disk, const char *name)
     return true;
 }
 
+bool vfs_lossy_rename(struct vfs_lossy *disk, const char *from, const char *to)
+{
+    struct lossy_file *file = lossy_find(disk, from), *replaced = lossy_find(disk, to);
+    if (!file || disk->crashed || lossy_call(disk, false)) return false;
+    if (replaced) replaced->linked = false;
+    memory_free(file->name);
+    file->name = memory_copy_text(to);
+    lossy_sync_names(disk);
+    return true;
+}
+
+bool vfs_lossy_crashed(const struct vfs_lossy *disk)
+{
+    return disk->crashed;
+}
+
 void vfs_lossy_free(struct vfs_lossy *disk)
 {
     if (!disk) return;

@@ -46,6 +46,8 @@ struct vfs_lossy_counts { /* since the disk was made; calls: all but reads */
 };
 struct vfs_lossy_counts vfs_lossy_counts(const struct vfs_lossy *disk);
 
+bool vfs_lossy_crashed(const struct vfs_lossy *disk); /* Has VFS_LOSSY_CRASH struck? */
+
 enum vfs_lossy_loss { VFS_LOSSY_LOSE_ALL, VFS_LOSSY_LOSE_SOME };
 
 /* A power cut, unless one has happened: open files are dead, unsynced writes are lost. Close what was open; then the
@@ -60,6 +62,8 @@ bool vfs_lossy_file_read(const struct vfs_lossy *disk, const char *name, struct 
 /* Replaces a file's content, durably; creates the file if it is missing. */
 void vfs_lossy_file_write(struct vfs_lossy *disk, const char *name, struct slice content);
 bool vfs_lossy_file_remove(struct vfs_lossy *disk, const char *name); /* durably */
+/* Renames a file over another, and makes all names durable. It counts as a call. Returns false if that fails. */
+bool vfs_lossy_rename(struct vfs_lossy *disk, const char *from, const char *to);
 /* Replaces bytes of a file, both durable and unsynced ones; nothing else becomes durable. Bytes past the end are
  * ignored, and so is a file that does not exist. */
 void vfs_lossy_damage(struct vfs_lossy *disk, const char *name, uint64_t at, struct slice bytes);

@@ -398,6 +398,7 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
 {
     struct sim *sim = node->sim;
     struct sim_op *op = clients_find(sim, number);
+    if (!op && node->front) return; /* the front has asked */
     bool command = op && (op->kind == REQUEST_COMMAND || op->kind == REQUEST_KEYED) && op->first == number;
     if (!command || !op->submitted || op->body_hash != hash_bytes(body.data, body.size)) {
         violate(sim, NULL, "command_asked", "index %" PRIu64 " applies a command nobody asked for", index);
@@ -427,15 +428,34 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
 void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash)
 {
     struct sim_op *op = clients_find(node->sim, number);
+    if (!op && node->sim->options.front) return; /* a front has asked */
     if (!op || op->kind != REQUEST_QUERY || !op->submitted) {
         violate(node->sim, node, "query_asked", "runs a query that nobody asked for");
         return;
     }
     const struct sim_machine *machine = &node->machine;
     bool old = machine->fsm && node->watch.term == op->min_term && machine->clock_ms + SLACK_MS < op->min_ms;
-    bool behind = old && (machine->due_ms < op->min_ms - SLACK_MS || machine->inner.saw_time(machine->fsm));
+    bool behind = old && (machine->due_ms < op->min_ms - SLACK_MS || machine->inner.saw(machine->fsm, MACHINE_TIME));
     op->runs[op->run_count++ % SIM_QUERY_RUNS] =
         (struct sim_query_run){machine->applied, reply_hash, machine->clock_ms, behind};
+}
+
+/* The result replaces the SELECT in the query's run. The file may have later commands than the machine had. */
+void clients_selected(struct sim_node *node, const struct sim_select_origin *origin, uint64_t reply_hash)
+{
+    struct sim_op *op = clients_find(node->sim, origin->number);
+    const struct sim_ledger *ledger = &node->sim->ledger;
+    unsigned at = 0;
+    while (op && at < SIM_QUERY_RUNS && op->runs[at].reply_hash != origin->hash) at++;
+    if (!op || at == SIM_QUERY_RUNS) return;
+    struct sim_query_run run = op->runs[at];
+    run.reply_hash = reply_hash;
+    for (raft_index index = origin->applied + 1; index <= node->disk.tables.index; index++) {
+        if (ledger->records[index].number == 0) continue;
+        run.version = index;
+        run.time_ms = ledger->records[index].time_ms;
+    }
+    op->runs[op->run_count++ % SIM_QUERY_RUNS] = run;
 }
 
 /* Every acknowledged command must be in the state, and the final state must keep the app's invariants. */

@@ -96,6 +96,7 @@ void clients_node_died(struct sim_node *node);
 /* A command takes effect for the first time. `allowed`: the rules of sessions and keys let it run. */
 void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body, bool allowed);
 void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash); /* a query has been executed */
+void clients_selected(struct sim_node *node, const struct sim_select_origin *origin, uint64_t reply_hash);
 void clients_check_state(struct sim_node *node, raft_index index); /* runs the invariants of the app's workload */
 void clients_check_end(struct sim *sim);
 

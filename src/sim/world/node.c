@@ -51,13 +51,16 @@ static void end_process(struct sim_node *node)
         RECORD(sim, node, crash, .number = node->boot_id,
                .text = node->dying && !node->expects_fatal ? "in the middle of its effects" : NULL);
     disk_crash(node);
+    tables_end_process(node);
     clients_node_died(node);
     sim_admin_node_died(node);
     network_node_died(node);
     node->earlier_steps += host_counters(node->host).steps;
+    if (node->front) sim->options.front->close(node->front);
     host_free(node->host);
     machine_end(&node->machine);
     node->host = NULL;
+    node->front = NULL;
     node->app = 0;
     node->watch = (struct sim_watch){0};
     if (sim->extension) sim->extension->process_ended(node);
@@ -202,6 +205,8 @@ static void port_reply(void *context, uint64_t request_id, const struct reply *r
     if (!node) return;
     if (request_id >= SIM_ADMIN_IDS)
         sim_admin_reply(node, request_id, reply);
+    else if (request_id >= SIM_FRONT_IDS && request_id < SIM_LIVE)
+        node->sim->options.front->reply(node->front, request_id, reply);
     else
         clients_reply(node, request_id, reply);
 }
@@ -219,8 +224,8 @@ static void port_role(void *context, enum raft_role role, raft_term term, const 
 static void port_loaded(void *context, struct slice bundle, struct slice config)
 {
     struct sim_node *node = node_port(context);
-    (void)config;
     if (node) node->app = versions_find(node->sim, bundle);
+    if (node && node->front) node->sim->options.front->loaded(node->front, bundle, config);
 }
 
 /* A host stops when all its writes are done, unless that takes longer than the stop timeout. A host that stops without
@@ -268,7 +273,7 @@ static void port_fatal(void *context, const struct error *error)
 static void port_event(void *context, enum event_type type, struct slice data)
 {
     struct sim_node *node = context;
-    (void)data;
+    if (node->front) node->sim->options.front->event(node->front, type, data);
     if (type == EVENT_DIVERGENCE && !node->dying)
         violate(node->sim, node, "divergence_true", "reports a divergence, although its state is right");
 }
@@ -287,6 +292,9 @@ static const struct host_ports node_ports = {
     .bootstrap = port_bootstrap,
     .log_read = disk_note_read,
     .snapshot = port_snapshot,
+    .tables = tables_note,
+    .select = selects_note,
+    .cancel_select = selects_note_cancel,
     .send = port_send,
     .forward = network_forward,
     .forward_reply = network_forward_reply,
@@ -332,7 +340,6 @@ void node_on_start(struct sim *sim, struct sim_event *event)
         join_count = 0;
         peer_count = sim->plan.nodes;
     }
-    static const uint8_t empty_map[] = {0x80};
     struct host_options options = {
         .identity = {.incarnation = node->disk.incarnation, .cluster = node->disk.cluster},
         .address = node->address,
@@ -341,7 +348,7 @@ void node_on_start(struct sim *sim, struct sim_event *event)
         .join = join_count > 0 ? join : NULL,
         .join_count = join_count,
         .bundle = buffer_slice(&sim->bundle),
-        .config = slice_of(empty_map, sizeof empty_map),
+        .config = buffer_slice(&sim->config),
         .first_configuration = disk_configuration(&node->disk),
         .platform = {.lua = "5.4.4"},
         .seed = random_next(&sim->world.random[STREAM_NODES]),
@@ -360,6 +367,7 @@ void node_on_start(struct sim *sim, struct sim_event *event)
     if (sim->extension) sim->extension->boot(node, &options, &ports, &machine);
     struct settings settings = settings_draw_for_boot(sim);
     node->host = host_new(&options, &settings, &ports, &machine);
+    if (sim->options.front) node->front = sim->options.front->open(node);
     node_enter(node);
     disk_start_host(node);
     node_leave(node);
@@ -373,6 +381,7 @@ static void end_of_call(struct sim_node *node)
         return;
     }
     check_node(node);
+    if (sim_extension && node->disk.tables.store) sim_extension->rows_offered(node);
     record_state(node);
 }
 
@@ -380,6 +389,7 @@ static void turn(struct sim_node *node)
 {
     node->inside = true;
     bool more = host_turn(node->host);
+    if (node->front && !node->dying) more |= node->sim->options.front->turn(node->front);
     end_of_call(node);
     if (!more || !node->host || node->turn_scheduled || node->sim->over) return;
     node->turn_scheduled = true;
@@ -402,6 +412,15 @@ void node_on_timer(struct sim *sim, struct sim_event *event)
     node->timer_at_us = 0;
     node_enter(node);
     host_timer(node->host);
+    node_leave(node);
+}
+
+void node_on_front(struct sim *sim, struct sim_event *event)
+{
+    struct sim_node *node = &sim->nodes[event->node];
+    node_enter(node);
+    sim->options.front->resume(node->front, event->number, event->data);
+    blob_unref(event->data);
     node_leave(node);
 }
 

@@ -13,11 +13,12 @@ struct sim_node {
     unsigned number;
     struct raft_id id;
     char address[ADDRESS_MAX + 1];
-    unsigned moves;    /* how often its address has changed */
-    struct host *host; /* null: the node is down */
-    uint32_t boot_id;  /* counts its starts */
-    bool inside;       /* the host is being called */
-    bool dying;        /* it has crashed during a call, so its ports do nothing any more */
+    unsigned moves;      /* how often its address has changed */
+    struct host *host;   /* null: the node is down */
+    struct front *front; /* of this process, or null */
+    uint32_t boot_id;    /* counts its starts */
+    bool inside;         /* the host is being called */
+    bool dying;          /* it has crashed during a call, so its ports do nothing any more */
     bool stopping, stopped;
     uint64_t stop_began_us; /* on its own clock */
     bool refused;           /* it gave up rather than follow a leader that lacks committed entries */
@@ -81,6 +82,18 @@ struct raft_status node_status(const struct sim_node *node); /* the node must be
 bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entry, bool deploys);
 void long_calls_start(void *context, void (*run)(void *job), void *job); /* host_ports.background */
 void long_calls_wait(void *context);                                     /* host_ports.background_wait */
+
+/* ---- selects.c ---- */
+
+/* What follows the bytes of a SELECT. */
+struct sim_select_origin {
+    uint64_t number;    /* of the operation; 0: there is none */
+    uint64_t hash;      /* stands for the reply in the operation's run */
+    raft_index applied; /* by the host */
+};
+
+void selects_note(void *context, const struct host_select *select); /* host_ports.select */
+void selects_note_cancel(void *context, uint64_t token);            /* host_ports.cancel_select */
 
 /* ---- network.c ---- */
 

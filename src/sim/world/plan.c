@@ -13,14 +13,15 @@
 
 #define ONE_OF(sim, ...) DRAW_ONE(sim, STREAM_PLAN, __VA_ARGS__)
 
-#define OPERATED       600 /* permille of the seeds: operators are at work */
-#define CHANGING       250 /* permille of the seeds: somebody changes settings */
-#define SLUGGISH       150 /* permille of the seeds: one disk is much slower than the others */
-#define DEPLOYING      250 /* permille of the seeds: somebody deploys other versions of the app */
-#define SETTING_CLOCKS 250 /* permille of the seeds: somebody sets wall clocks to another day or year */
-#define LONG_CALLS     250 /* permille of the seeds: some commands and queries take long */
-#define SMALL_DISKS    150 /* permille of the seeds: disks are hardly larger than the nodes need */
-#define MIXED          300 /* permille of the seeds: nodes' own settings differ, and change with each restart */
+#define OPERATED        600 /* permille of the seeds: operators are at work */
+#define CHANGING        250 /* permille of the seeds: somebody changes settings */
+#define FREQUENT_WEIGHT 100 /* the weights of a seed's other faults add up to about 40 */
+#define SLUGGISH        150 /* permille of the seeds: one disk is much slower than the others */
+#define DEPLOYING       250 /* permille of the seeds: somebody deploys other versions of the app */
+#define SETTING_CLOCKS  250 /* permille of the seeds: somebody sets wall clocks to another day or year */
+#define LONG_CALLS      250 /* permille of the seeds: some commands and queries take long */
+#define SMALL_DISKS     150 /* permille of the seeds: disks are hardly larger than the nodes need */
+#define MIXED           300 /* permille of the seeds: nodes' own settings differ, and change with each restart */
 
 static const struct {
     const char *name;
@@ -207,6 +208,10 @@ static void draw_faults(struct sim *sim, bool operated)
         bool in = chance(sim, stream, faults[i].in_seed);
         uint64_t weight = draw_between(sim, stream, 1, faults[i].weight_max);
         if (i == FAULT_blackout && sim->options.disk != SIM_DISK_SQLITE) in = false;
+        if (sim->options.frequent >> i & 1) {
+            in = true;
+            weight = FREQUENT_WEIGHT;
+        }
         bool by_operators = i >= FAULT_join && i <= FAULT_priority;
         plan->weight[i] = in && (operated || !by_operators) ? (unsigned)weight : 0;
         plan->weights += plan->weight[i];

@@ -35,7 +35,10 @@
     X(POLICY, policy_on_decided, true)      /* a membership policy answers */ \
     X(DEPLOY, deploys_on_event, false)      /* an app's next version is deployed */ \
     X(CLOCKS, clocks_on_jump, false)        /* somebody sets wall clocks */ \
-    X(LONG_CALL, long_calls_on_event, true) /* a call in the background goes on, or ends */
+    X(LONG_CALL, long_calls_on_event, true) /* a call in the background goes on, or ends */ \
+    X(FRONT, node_on_front, true)           /* for the test kit's front (struct sim_front) */ \
+    X(TABLES, tables_on_event, true)        /* a job on the SQL tables is done, or reported */ \
+    X(SELECTED, selects_on_event, true)     /* a SELECT is reported */
 /* clang-format on */
 
 enum sim_event_kind {
@@ -83,6 +86,8 @@ enum sim_stream {
     STREAM_LINKS,
     STREAM_LONG_CALLS,
     STREAM_CAPACITY,
+    STREAM_TABLES,
+    STREAM_SELECTS,
     STREAMS
 };
 

@@ -3,9 +3,11 @@
 local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsm"
+local json = require "moonclave.json"
 local json_types = require "moonclave.cli.check.json_types"
 local names = require "moonclave.sim.names"
 local replay = require "moonclave.cli.check.replay"
+local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
 local tallies = require "moonclave.sim.tally"
 
@@ -32,12 +34,12 @@ return { commands = {}, queries = { fields = function()
 end } }]]
 
 local READ = { version = true, init = true, migrate = true, arguments = true, commands = true, queries = true,
-  redis = true }
+  redis = true, sql = true, on_deploy = true }
 
 -- Returns the names of the fields of the table that fsm.lua returns.
 local function fields_of(files)
   local around = { ["fsm.lua"] = FIELDS, ["the app.lua"] = files["fsm.lua"] }
-  for path, text in pairs(files) do around[path] = around[path] or text end
+  for path, text in pairs(files) do around[path] = around[path] or path:find "%.lua$" and text or nil end
   local machine = fsm.new()
   if machine:load(fsm.bundle(around), {}, { index = 1, term = 1 }) ~= "ok" then return {} end
   return (select(2, machine:query "fields"))
@@ -48,15 +50,17 @@ local function check_fields(files, findings)
   for _, name in ipairs(fields_of(files)) do
     if not READ[name] then
       findings[#findings + 1] = finding_of("fsm.lua", "unread", ("nothing reads `%s`: a state machine has version, " ..
-        "init, commands, queries, arguments, redis and migrate"):format(name))
+        "init, commands, queries, arguments, sql, redis and migrate"):format(name))
     end
   end
 end
 
--- Adds the sandbox's refusal of a change outside the state, once for each line. Returns false for any other error.
-local function kept_outside(text, findings)
-  if not text:find " outside the state" then return false end
-  local finding = finding_of("fsm.lua", "kept outside", text)
+-- Adds an error of the sandbox that no arguments excuse, once for each line. Returns false for any other error.
+local function forbidden(text, findings)
+  local is_missing = text:find " not available in a state machine" or text:find " was not loaded with the app"
+  local rule = text:find " outside the state" and "kept outside" or is_missing and "not there"
+  if not rule then return false end
+  local finding = finding_of("fsm.lua", rule, text)
   for _, one in ipairs(findings) do
     if one.rule == finding.rule and one.file == finding.file and one.line == finding.line then return true end
   end
@@ -70,7 +74,8 @@ local function check_loading(bundle, files, findings)
   local code, text = machine:load(bundle, {}, { index = 1, term = 1 })
   if code == "ok" then
     check_fields(files, findings)
-  elseif not kept_outside(text, findings) then
+    for _, finding in ipairs(selects.check(machine, files)) do findings[#findings + 1] = finding end
+  elseif not forbidden(text, findings) then
     findings[#findings + 1] = finding_of("fsm.lua", "loading", (text:gsub("^fsm%.lua: ", "")))
   end
   local function log(line)
@@ -89,7 +94,7 @@ local function check_done(app, tally, findings)
     finding.text = ("every %s %s, %d of %d: %s%s"):format(one.what, one.raised and "fails" or "is refused", one.tried,
       one.tried, finding.text, app.scenario_path and "" or ". Its arguments are made up: write real ones in a sim.lua")
     finding.note = not one.raised and not app.scenario_path -- refusing made-up arguments may be right
-    if not kept_outside(one.text, findings) then findings[#findings + 1] = finding end
+    if not forbidden(one.text, findings) then findings[#findings + 1] = finding end
   end
 end
 
@@ -134,7 +139,7 @@ local function check_replay(path, options, findings)
   if differs then findings[#findings + 1] = { file = "fsm.lua", line = 0, rule = "diverges", text = differs } end
   -- Without a sim.lua the arguments are guessed, and raising may be right, though not every time.
   for _, name in ipairs(names.of(failures)) do
-    if not kept_outside(failures[name], findings) and app.scenario_path then
+    if not forbidden(failures[name], findings) and app.scenario_path then
       findings[#findings + 1] = finding_of("fsm.lua", "raises", failures[name])
     end
   end
@@ -150,19 +155,19 @@ local function position(path, one)
   local is_file = path:match "%.lua$" or not one.file:match "%.lua$"
   local file = is_file and one.file == "fsm.lua" and path or path:gsub("/+$", "") .. "/" .. one.file
   if one.file:sub(1, #path) == path then file = one.file end
-  file = file:gsub("^%./", "")
+  file = one.file == "" and path or file:gsub("^%./", "")
   return one.line > 0 and ("%s:%d"):format(file, one.line) or file
 end
 
 local function report(path, options, findings, files, entries)
-  local count, found = #names.of(files), 0
+  local count, found = #names.of(source.own_files(files)), 0
   for _, one in ipairs(findings) do found = found + (one.note and 0 or 1) end
   if options.json then
     local list = {}
     for i, one in ipairs(findings) do
       list[i] = { file = one.file, line = one.line, rule = one.rule, text = one.text, note = one.note or nil }
     end
-    print(core.json(core.object { files = count, entries = entries, findings = list }))
+    print(json.encode(core.object { files = count, entries = entries, findings = list }))
   else
     for _, one in ipairs(findings) do
       print(("%s: %s%s [%s]"):format(position(path, one), one.note and "note: " or "", one.text, one.rule))
@@ -184,6 +189,8 @@ function M.find(bundle, options)
   if source.check(files, findings) and check_loading(bundle, files, findings) and options.entries > 0 then
     entries = check_replay(options.app, options, findings)
   end
+  local left_out = source.left_out(options.app)
+  findings[#findings + 1] = left_out and { file = "", line = 0, rule = "left out", text = left_out, note = true }
   return findings, files, entries
 end
 

@@ -273,6 +273,7 @@ function expression(self, limit)
     local right = expression(self, BINARY[operator.type][2])
     -- The value of `a or {}` may be either operand.
     node = { kind = "other", line = token.line, left = node, right = right, operator = operator.type }
+    say(self, "binary", node)
     operator = self.tokens[self.at]
   end
   return node
@@ -432,7 +433,7 @@ end
 
 ---Parses `text` and calls the listener's methods: name(node), index(node), call(node), field(key, line, value),
 ---declare(variable, scope), assign(target, value, scope), enter(scope), test(condition), length(node, line),
----tail_call(node, the values of a generic `for` around it). Then it calls those of
+---binary(node), tail_call(node, the values of a generic `for` around it). Then it calls those of
 ---`listener.second`.
 ---@param text string
 ---@param listener table

@@ -35,7 +35,7 @@ end
 
 local function apply(machine, entry, command)
   local timers = machine:advance(entry)
-  local code, reply, bytes = machine:apply(entry, command.name, command.arguments)
+  local code, reply, bytes = machine:apply(entry, command.name, command.arguments, command.user)
   return { code = code, reply = reply, bytes = bytes, hash = machine:hash(), timers = timers }
 end
 
@@ -78,10 +78,10 @@ end
 function M.run(app, entries, seed, results)
   local list, failures, tally = { command = {}, query = {} }, {}, {}
   local scenario = app:scenario()
-  local function answered(kind, name, arguments, code, reply)
+  local function answered(kind, name, arguments, user, code, reply)
     note(tally, kind, name, code, reply)
     if code == "ok" then results:note(name, reply) end
-    local operation = { kind = kind, name = name, arguments = arguments }
+    local operation = { kind = kind, name = name, arguments = arguments, user = user }
     operation[code == "ok" and "result" or "error"] = reply
     if scenario.answered then scenario.answered(operation) end
   end
@@ -93,10 +93,11 @@ function M.run(app, entries, seed, results)
   for index = 2, entries + 1 do
     local chosen = random:weighted(list.command)
     local command = { name = chosen.name, arguments = chosen.draw(random) }
+    command.user = scenario.user and scenario.user(random)
     local time, dice = INIT.time + index * 7 + random(5) + index // PAUSE_EVERY * PAUSE_MS, random(1 << 40)
     local entry = { index = index, term = 1 + index // 500, time = time, seed = dice }
     local first = apply(plain, entry, command)
-    answered("command", command.name, command.arguments, first.code, first.reply)
+    answered("command", command.name, command.arguments, command.user, first.code, first.reply)
     if type(first.reply) == "table" and first.reply.traceback then failures[command.name] = first.reply.message end
     for _, timer in ipairs(first.timers) do
       if timer.code ~= "ok" and timer.code ~= "rejected" then failures[timer.command] = timer.reply.message end
@@ -115,7 +116,8 @@ function M.run(app, entries, seed, results)
     for _ = 1, math.min(#list.query, 2) do
       local query = random:weighted(list.query)
       local arguments = query.draw(random)
-      answered("query", query.name, arguments, asked:query(query.name, arguments))
+      local user = scenario.user and scenario.user(random)
+      answered("query", query.name, arguments, user, asked:query(query.name, arguments, user))
     end
     if index >= restore_at then
       moved = restored(app, moved, entry)

@@ -17,6 +17,8 @@ local M = {}
 local WRITERS = { insert = true, remove = true, sort = true, move = true } -- table.NAME(t, ...) changes t
 local NOUNS = { at = true, count = true, key = true, range = true, rank = true } -- functions named like variables
 
+local OLD_NAMES = { unpack = "table.unpack", loadstring = "load" } -- of Lua 5.1; they are nil, as in Lua 5.4
+
 -- ---- expressions ----
 
 -- Returns the name at the beginning of an expression: `a` of a.b[c].d
@@ -112,6 +114,14 @@ function listener:index(node)
   end
 end
 
+-- Compilers write `unpack or table.unpack` and `math.maxinteger or math.pow(2, 53)` for other versions of Lua.
+function listener.binary(_, node)
+  if node.operator ~= "or" then return end
+  local first, other = root_of(node.left), root_of(node.right.target or node.right)
+  node.left.is_tested = true
+  if first and other and not first.variable then other.fallback_for = path_of(node.left) end
+end
+
 local function kept_outside(self, node, variable, what)
   find(self, node.line, "kept outside", "%s changes %s, which is not in the state. Nodes refuse that after " ..
     "loading. Keep the value in `state`, or in a local of the command", what, variable.name)
@@ -156,6 +166,16 @@ function listener:assign(target, value)
   changes(self, target, root, ("`%s = ...`"):format(path_of(target)))
 end
 
+-- os.time and os.date read the clock if their last argument is missing.
+local function check_clock(self, node)
+  local key, arguments = node.target.key, node.arguments
+  if key == "time" and #arguments == 0 then
+    find(self, node.line, "not there", "os.time() is not available in a state machine: use ctx.time")
+  elseif key == "date" and #arguments < 2 and (not arguments[1] or arguments[1].kind == "value") then
+    find(self, node.line, "not there", "os.date without a time is not available in a state machine: use ctx.time")
+  end
+end
+
 -- table.insert(t, ...) and its relatives change t.
 function listener:call(node)
   local target = node.target
@@ -163,6 +183,7 @@ function listener:call(node)
   local callee = (target.name == "pcall" or target.name == "xpcall") and node.arguments[1] or target
   callee.is_function = not node.method
   if node.method or target.kind ~= "index" or target.base.kind ~= "name" or target.base.variable then return end
+  if target.base.name == "os" then check_clock(self, node) end
   if target.base.name ~= "table" or not WRITERS[target.key or ""] then return end
   local changed = node.arguments[target.key == "move" and #node.arguments or 1]
   local root = changed and root_of(changed)
@@ -197,6 +218,7 @@ local function sort_and_filter(findings, comments)
 end
 
 local function check_globals(self, sandbox)
+  local function exists(path) return path:find "^[%w_.]+$" and not sandbox(path) end
   local written = {}
   for _, target in ipairs(self.written) do
     written[target.name] = true
@@ -212,6 +234,8 @@ local function check_globals(self, sandbox)
     -- A library's member is checked only if the library exists.
     local name = one.node.name
     local problem = not written[name] and (sandbox(name) or not written[one.path] and sandbox(one.path))
+    if problem and OLD_NAMES[name] then problem = not one.node.is_tested and problem .. ": use " .. OLD_NAMES[name] end
+    if problem and one.node.fallback_for and exists(one.node.fallback_for) then problem = nil end
     if problem then find(self, one.node.line, "not there", "%s", problem) end
     if NOUNS[name] and one.nested and not (problem or written[name] or one.node.is_function) then
       find(self, one.node.line, "not there", "there is no variable %s here, only the function %s(...): declare it " ..

@@ -8,6 +8,8 @@ local rules = require "moonclave.cli.check.rules"
 
 local M = {}
 
+local NAMED_MAX = 5 -- if more files of a folder are left out, they are only counted
+
 -- ---- the sandbox ----
 
 local PROBE = [[
@@ -37,6 +39,18 @@ end
 
 -- ---- the files ----
 
+---Returns the app's own files, without its rocks and the runtime of TypeScriptToLua. An app uses only a part of a
+---library, so the rules for source text do not apply to it: loading and replaying find what the app reaches there.
+---@param files table<string, string>
+---@return table<string, string>
+function M.own_files(files)
+  local own = {}
+  for path, text in pairs(files) do
+    if not path:find "^lua_modules/" and path ~= "lualib_bundle.lua" then own[path] = text end
+  end
+  return own
+end
+
 -- Collects a file and everything that it requires, directly or not.
 local function reached(files, first)
   local set, rest = {}, { first }
@@ -62,11 +76,12 @@ end
 
 -- Adds the findings in `files`, which maps paths to contents. Returns false if a file does not compile.
 function M.check(files, findings)
+  files = M.own_files(files)
   local ask, of_fsm, of_api, compiles = sandbox(), reached(files, "fsm.lua"), reached(files, "api.lua"), true
   local shared = {} -- api.globals, which the other files need first
   if of_api["api.lua"] and load(files["api.lua"], "=", "t") then rules.check_api("", files["api.lua"], shared) end
   for _, path in ipairs(names.of(files)) do
-    local chunk, problem = load(files[path], "@" .. path, "t")
+    local chunk, problem = load(path:find "%.lua$" and files[path] or "", "@" .. path, "t")
     if not chunk then
       findings[#findings + 1] = M.finding_of(path, "syntax", problem)
       compiles = false
@@ -77,6 +92,33 @@ function M.check(files, findings)
     end
   end
   return compiles
+end
+
+---Says which files of the app's folder are not deployed, apart from Markdown, tests, tools and hidden files, or nil.
+---@param path string  of the app
+---@return string?
+function M.left_out(path)
+  local groups, list, in_c, texts = {}, {}, {}, {}
+  local bundle, lines = fsm.bundle(path, true)
+  for file in (bundle and lines or ""):gmatch "[^\n]+" do
+    local top = file:match "^[^/]*"
+    local of_luarocks = file == "lua" or file == "luarocks" or top == "lua_modules" or file:find "%.rockspec$"
+    in_c[#in_c + 1] = file:match "^lua_modules/lib/lua/5%.4/(.*)%.so$"
+    if not file:find "%.md$" and not of_luarocks then
+      groups[top] = groups[top] or {}
+      table.insert(groups[top], file)
+    end
+  end
+  for i, top in ipairs(names.of(groups)) do
+    table.sort(groups[top])
+    list[i] = #groups[top] > NAMED_MAX and ("%d files in %s/"):format(#groups[top], top)
+      or table.concat(groups[top], ", ")
+  end
+  table.sort(in_c)
+  texts[1] = list[1] and table.concat(list, ", ") .. ": only Lua files and public/ are deployed"
+  texts[#texts + 1] = in_c[1] and table.concat(in_c, ", "):gsub("/", ".") .. ": modules in C are not deployed. " ..
+    "fsm.lua cannot use them. For api.lua, install them on every node"
+  return texts[1] and table.concat(texts, "; ")
 end
 
 ---Returns a line like "fsm.lua:3: what is wrong [rule]" for each finding.
@@ -98,12 +140,18 @@ end
 ---@param served? table     the names of the app's commands and queries, from machine:names(); nil: not known
 ---@param ports table        log(text), and optionally status(), members() and config(), which return msgpack
 ---@param problem fun(file: string, why: string)  called for a file that does not load
+---@return string[] secrets  the names of those that api.lua needs. It has got stand-ins for them
 function M.load_scripts(bundle, config, served, ports, problem)
-  local function node(what, text) return ports[what] and ports[what](text) end
+  local secrets = {}
+  local function node(what, text)
+    secrets[#secrets + 1] = what:match "^secret/(.*)"
+    return ports[what] and ports[what](text)
+  end
   local fine, _, why = scripts.check_api(bundle, config, served and channel.pack(served) or "", node)
   if not fine then problem("api.lua", why) end
   fine, _, why = scripts.check_policy(bundle)
   if not fine then problem("policy.lua", why) end
+  return secrets
 end
 
 return M

@@ -1,49 +1,92 @@
 local backups = require "moonclave.cli.backups"
+local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
+local follow = require "moonclave.cli.archive.follow"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"
 local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
 
+local UNIT_S = { s = 1, m = 60, h = 3600, d = 86400 }
+
+local function seconds_of(flag, text)
+  local count, unit = text:match "^(%d%d?%d?%d?%d?%d?)([smhd])$"
+  if not count then flags.usage("--%s %s: give a number and a unit, as in 30s, 15m, 6h or 7d", flag, text) end
+  return tonumber(count) * UNIT_S[unit]
+end
+
+local function check_follow(options)
+  if options[1] then flags.usage "--follow takes no FILE: its value is the archive" end
+  for _, flag in ipairs { "history", "tables", "verify" } do
+    if options[flag] then flags.usage("--%s cannot be used with --follow", flag) end
+  end
+  if options.consistency == "stale" then flags.usage "--consistency stale cannot be used with --follow" end
+  options.keep, options.every = seconds_of("keep", options.keep or "7d"), seconds_of("every", options.every or "6h")
+end
+
 return {
-  summary = "write the cluster's state to a file",
-  usage = "FILE [--addr HOST:PORT] [flags]",
+  summary = "write the cluster's state to a file, or archive every moment",
+  usage = "FILE | --follow DIR [--addr HOST:PORT] [flags]",
   help = [[
-Copies the state, the app with its config, the settings and the sessions from any node, as of one log index. The node
-keeps serving. Everything is checked as it arrives. The file is called FILE.partial until it is complete and on disk.
-`-` writes to stdout. `moonclave restore` restores it.
+Copies the state, the SQL tables, the app with its config, the settings and the sessions from any node, as of one log
+index. The node keeps serving. Everything is checked as it arrives. The file is called FILE.partial until it is complete
+and on disk. `-` writes to stdout. `moonclave restore` restores it.
+
+--follow runs until it is stopped. It keeps snapshots and every committed entry in an archive, so that
+`moonclave restore DIR --to TIME` can bring back any moment. Give it the addresses of all nodes.
 
   moonclave backup kv.backup --addr 127.0.0.1:5002
   moonclave backup - | ssh store 'cat > kv.backup'
   moonclave backup --verify kv.backup
+  moonclave backup --verify bank.backup --tables bank.db && sqlite3 bank.db
+  moonclave backup --follow /mnt/archive/kv --keep 30d
+  moonclave backup --follow s3:bucket/kv --via rclone
 
 Exit code 70: the file is damaged.
 ]],
   connects = true,
-  arguments = { "FILE" }, needs = 1,
+  arguments = { "FILE" },
   flags = {
     { "consistency", "linearizable: everything acknowledged before is in it (the default); stale: what the node " ..
       "has, even without a leader", value = "WORD", one_of = { "linearizable", "stale" }, default = "linearizable" },
+    { "follow", "keep writing to this archive", value = "DIR" },
+    { "keep", "with --follow: how far back every moment is kept (7d)", value = "DURATION" },
+    { "every", "with --follow: the longest time between snapshots (6h)", value = "DURATION" },
+    files.VIA,
     { "history", "add an older state and the log since, for `moonclave inspect replay FILE`" },
     { "json", "print what is in it as JSON" },
-    { "timeout", "how long the node may take to begin (60)", value = "SECONDS", min = 1, max = 86400,
-      default = 60 },
+    { "tables", "with --verify: write the SQL tables of FILE to this SQLite database", value = "PATH" },
+    { "timeout", "how long the node may take to begin, and the command of --via to end (60)", value = "SECONDS",
+      min = 1, max = 86400, default = 60 },
     { "verify", "check an existing FILE; asks no node" },
   },
   check = function(options)
     local path = options[1]
-    if options.verify then return backups.verify(terminal.alone(options), path) end
+    if options.follow then return check_follow(options) end
+    for _, flag in ipairs { "keep", "every", "via" } do
+      if options[flag] then flags.usage("--%s goes with --follow", flag) end
+    end
+    if not path then flags.usage("FILE is missing: %s backup FILE", arg[0]) end
+    if options.verify and files.is_archive(path) then
+      flags.usage("%s is an archive: check it with `%s restore --verify %s`", path, arg[0], path)
+    end
+    if options.verify then return backups.verify(terminal.alone(options), path, options.tables) end
+    if options.tables then flags.usage "--tables goes with --verify: a backup always has the SQL tables" end
     if program.folder(path) then flags.usage("%s is a folder: name a file, as in %s/kv.backup", path, path) end
     if path == "-" and tty.isatty(1) then
       flags.usage "stdout is a terminal: name a FILE, or send it somewhere"
     end
   end,
   run = function(options, cluster)
+    if options.follow then
+      local index = follow(options, cluster)
+      return { index = index }, ("%s: archived up to index %d"):format(options.follow, index)
+    end
     local path = options[1]
     local file <close> = backups.create(path)
     local node, past = backups.one_node(cluster), nil
     local _ <close>, about, size = backups.fetch(node, { what = "backup", consistency = options.consistency,
-      timeout = options.timeout, keep = function(bytes) file:write(bytes) end })
+      timeout = options.timeout, tables = true, keep = function(bytes) file:write(bytes) end })
     if options.history then
       past = history.fetch(node)
       local head = backups.history_head(past.bytes)

@@ -10,10 +10,11 @@ local fail = require "moonclave.cli.cluster".fail
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
 local reports = require "moonclave.cli.deploy.report"
+local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
 local trials = require "moonclave.cli.deploy.trial"
 
-local PAUSE_S = 0.2
+local PAUSE_S, ANSWER_S = 0.2, 2
 
 -- ---- what the cluster runs ----
 
@@ -27,6 +28,7 @@ end
 local function begin_report(options, cluster)
   local contents, hash = fsm.files(options.bundle)
   local report = { app = options[1], deployed = false, hash = ("%016x"):format(hash), problems = {}, warnings = {} }
+  report.left_out = source.left_out(options[1])
   local found = { report = report, bundle = options.bundle, contents = contents, status = cluster:ask_leader "status" }
   local runs = (found.status.app or {}).hash or ""
   if runs:find "^0*$" then fail("conflict", "the cluster has no app yet: its first one comes with the nodes' start") end
@@ -42,6 +44,35 @@ local function check_source(found)
   table.move(lines, 1, #lines, #found.report.warnings + 1, found.report.warnings)
 end
 
+-- The leader would refuse a SELECT that is not valid, so --force does not send it.
+local function check_selects(found, machine)
+  for _, one in ipairs(selects.check(machine, found.contents)) do
+    local text = ("fsm.lua%s: %s"):format(one.line > 0 and ":" .. one.line or "", one.text)
+    if not one.note then fail("script_error", "nothing was sent: %s", text) end
+    table.insert(found.report.warnings, text)
+  end
+end
+
+-- A node that lacks a secret could not load api.lua.
+local function check_secrets(report, cluster, secrets)
+  local members, addresses = cluster:members(), {}
+  for i, member in ipairs(members) do addresses[i] = member.address end
+  for _, name in ipairs(secrets) do
+    local lacking, silent = {}, {}
+    for i, answer in ipairs(cluster.client:ask_each(addresses, "secret/" .. name, ANSWER_S)) do
+      if not answer.result then table.insert(answer.err and silent or lacking, members[i].id) end
+    end
+    if lacking[1] then
+      table.insert(report.problems, ("api.lua: the secret %s is missing on %s (set it in the node's environment, or " ..
+        "put a file of that name into the folder of --app-secrets)"):format(name, table.concat(lacking, ", ")))
+    end
+    if silent[1] then
+      table.insert(report.warnings, ("api.lua needs the secret %s, and %s did not say whether it is there"):format(name,
+        table.concat(silent, ", ")))
+    end
+  end
+end
+
 -- Adds to `list` why api.lua and policy.lua do not load. `names` are those of the new version's commands and queries.
 local function check_scripts(found, cluster, config, names, list)
   local function packed(method) return function() return channel.pack(cluster:call(method)) end end
@@ -49,7 +80,9 @@ local function check_scripts(found, cluster, config, names, list)
     if line:find "^api%.lua: nothing reads" then table.insert(found.report.warnings, line) end
   end
   local ports = { status = packed "status", members = packed "members", config = packed "config", log = log }
-  source.load_scripts(found.bundle, channel.pack(config), names, ports, function(_, why) list[#list + 1] = why end)
+  local function problem(_, why) list[#list + 1] = why end
+  local secrets = source.load_scripts(found.bundle, channel.pack(config), names, ports, problem)
+  if secrets[1] then check_secrets(found.report, cluster, secrets) end
 end
 
 local function dry_run(options, cluster, found)
@@ -63,9 +96,10 @@ local function dry_run(options, cluster, found)
   if is_same(found, about.app) then return end
   found.app, found.about = reader:system(), about
   local log = cluster:call "log/commands"
-  found.trial = trials.run(reader, about, found.bundle, log)
+  found.trial = trials.run(reader, about, found.bundle, log, options.drop_data)
   reports.complete(found)
   if not found.trial.refused then
+    check_selects(found, found.trial.machine)
     check_scripts(found, cluster, found.app.config, found.trial.after, found.report.problems)
   end
   check_source(found)
@@ -77,6 +111,7 @@ local function check_without_state(cluster, found)
   local machine = fsm.new()
   local code, text = machine:restore_begin(found.bundle)
   if code ~= "ok" then fail(code, "the app does not load, nothing was sent: %s", text) end
+  check_selects(found, machine)
   check_scripts(found, cluster, {}, machine:names(), found.report.warnings)
   check_source(found)
 end
@@ -124,7 +159,7 @@ end
 
 -- Sends the app directly to the leader, so that a crash of the leader is noticed at once.
 local function send(options, cluster, found)
-  local body = { bundle = found.bundle, replaces = found.report.replaces }
+  local body = { bundle = found.bundle, replaces = found.report.replaces, drop_data = options.drop_data }
   local deadline, unsure = channel.clock() + (options.timeout or 60), false
   while true do
     local _, address = cluster.client:leader()
@@ -171,6 +206,9 @@ worked before and now always fails, nothing is sent unless you give --force.
   as it is, and an older one is refused.
   api.lua and policy.lua are loaded here, too. A node on which api.lua does not load serves no new route. So that is
   refused unless you give --force: the file may need what only the nodes have.
+  SQL tables, optional columns and indexes may be added. A version that drops a table or a column, or keeps rows for
+  a shorter time, is refused unless you give --drop-data.
+  Every node is asked whether it has the secrets of api.secrets. If one is missing, nothing is sent.
 
 If somebody else has deployed in the meantime, you are told of the conflict: check again before retrying. After a
 timeout you can safely repeat the command: nothing is done twice.
@@ -181,6 +219,7 @@ timeout you can safely repeat the command: nothing is done twice.
   connects = true,
   arguments = { "APP" },
   flags = {
+    { "drop-data", "even if the new version drops rows or columns of SQL tables" },
     { "dry-run", "only show what would change" },
     { "force", "even if api.lua or policy.lua does not load here, or commands fail" },
     { "json", "print everything as one JSON object; needs --yes or --dry-run" },
@@ -204,7 +243,8 @@ timeout you can safely repeat the command: nothing is done twice.
     if not found.report.same and not options.no_dry_run then dry_run(options, cluster, found) end
     if found.report.same then
       local since = "the cluster runs this app already (app %s, since index %d): there is nothing to do"
-      return found.report, since:format(found.report.hash, found.status.app.version)
+      local left_out = found.report.left_out and "\nleft out  " .. found.report.left_out or ""
+      return found.report, since:format(found.report.hash, found.status.app.version) .. left_out
     end
     review(options, found)
     if options.dry_run then return found.report, "dry run: nothing was sent" end

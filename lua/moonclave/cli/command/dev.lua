@@ -1,17 +1,18 @@
 local channel = require "moonclave.channel"
-local children = require "moonclave.cli.shell.children"
+local children = require "moonclave.cli.nodes.children"
 local cluster = require "moonclave.cli.cluster"
+local credentials = require "moonclave.client.credentials"
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
 local reloads = require "moonclave.cli.dev.reload"
-local setup = require "moonclave.cli.shell.setup"
+local setup = require "moonclave.cli.nodes.setup"
 local shows = require "moonclave.cli.dev.show"
 local tty = require "moonclave.tty"
 local workers = require "moonclave.workers"
 
 local FLAGS = { { "no-open", "do not open the page in a browser" } }
 for _, row in ipairs(require "moonclave.cli.command.cluster".flags) do
-  if row[1] ~= "data" and row[1] ~= "log-level" and row[1] ~= "no-repl" then table.insert(FLAGS, #FLAGS, row) end
+  if row[1] ~= "data" and row[1] ~= "log-level" and not row.hidden then table.insert(FLAGS, #FLAGS, row) end
 end
 
 -- Without a display, xdg-open would start a text browser.
@@ -30,8 +31,12 @@ end
 
 function dev:welcome()
   local page = ("http://127.0.0.1:%d/ui/"):format(self.http_ports[1])
-  self.show:say("ready", ("%s\nFor a prompt: %s repl 127.0.0.1:%d\nSave a file to reload. %sCtrl-C ends it."):format(
-    page, arg[0], self.ports[1], tty.isatty(0) and "Type r and Enter for a fresh state. " or ""))
+  local secret = credentials.secret_file and " --secret-file " .. credentials.secret_file
+  local token = secret and
+    ("\nThe page and curl need a token: %s token --name me --role admin%s"):format(arg[0], secret)
+  self.show:say("ready", page .. (token or "") .. "\nSave a file to reload. " .. (self.has_prompt and
+    'Type reset for a fresh state, or kill "n1" to try a failure.' or
+    ("For a prompt: %s repl 127.0.0.1:%d%s\nCtrl-C ends it."):format(arg[0], self.ports[1], secret or "")))
   if not self.options.no_open and not self.opened then os.execute(OPEN:format(page)) end
   self.opened = true
 end
@@ -40,27 +45,35 @@ end
 function dev:run_cluster()
   local folder <close> = setup.make_folder()
   local reload, show, addresses, held, restart_wanted = self.reload, self.show, {}, {}, false
-  local plan = { nodes = setup.plan_nodes(self.options, folder.path, self.ports, self.http_ports), stop_s = 10 }
+  local plan = { nodes = setup.plan_nodes(self.options, folder.path, self.ports, self.http_ports, self.has_prompt),
+    stop_s = 10, prompt = self.has_prompt }
   for i, node in ipairs(plan.nodes) do addresses[i] = node.address end
   reload.running, reload.refused = fsm.bundle(self.options[1]), false
   reload.saved = nil -- makes the reloader check this version, too
   function plan.ready() self:welcome() end
-  function plan.print(_, node, line)
+  local function show_line(node, line, replays)
     if reload.deploying then -- it is not yet known which version the line is about
-      held[#held + 1] = { node, line }
+      held[#held + 1] = { node, line, replays }
     elseif not (plan.all_ready and plan.kill_at) then
-      show:log(node, line, reload.running, channel.clock())
+      show:log(node, line, reload.running, channel.clock(), replays)
     end
   end
+  function plan.print(_, node, line) show_line(node, line, plan.nodes[node].replays or false) end
+  function plan.reset()
+    restart_wanted = self:loads()
+    if restart_wanted then plan:stop() end
+    return nil, "the state is kept, because the app does not load"
+  end
   function plan.tick()
+    show.out = plan.news or io.stdout
     reload:listen()
-    while held[1] and not reload.deploying do plan:print(table.unpack(table.remove(held, 1))) end
+    while held[1] and not reload.deploying do show_line(table.unpack(table.remove(held, 1))) end
     if reload:is_saved() then reload:start(table.concat(addresses, ",")) end
-    restart_wanted = tty.isatty(0) and tty.keys(0, 256) == "r\n" and self:loads()
-    if restart_wanted or show.closed then plan:stop() end
+    if show.closed then plan:stop() end
   end
   show:say("starting", ("%s on %d node%s"):format(self.options[1], #addresses, addresses[2] and "s" or ""))
   local status = children.run(plan)
+  show.out = io.stdout
   reload:cancel()
   if plan.signal or not restart_wanted then return status end
 end
@@ -69,9 +82,12 @@ return {
   summary = "run an app while you write it, and reload it on save",
   usage = "APP [flags]",
   help = [[
-Starts a local cluster, and opens its page with $BROWSER or xdg-open. When you save a Lua file of the app, the new
-version is deployed and checked. The state is kept; if `version` has changed, migrate converts it. Type r and Enter to
-start again with a fresh state. All data is removed at the end.
+Starts a local cluster, and opens its page with $BROWSER or xdg-open. When you save a file of the app, the new
+version is deployed and checked. The state is kept; if `version` has changed, migrate converts it. All data is
+removed at the end.
+
+At a terminal there is a prompt, as in `moonclave cluster`: it calls the app, reads `state`, and kills, pauses and
+partitions nodes. There, reset starts again with a fresh state, and Ctrl-D ends everything.
 
 Errors are shown with file, line and source: those of loading, the findings of `moonclave check`, and failures of
 commands, queries, timers, handlers and tasks. If the new version does not load, the old one keeps running.
@@ -86,9 +102,11 @@ commands, queries, timers, handlers and tasks. If the new version does not load,
     flags.check_settings(options.settings)
     local bundle, code, problem = fsm.bundle(options[1])
     if not bundle then cluster.fail(code, "%s", problem) end
+    setup.read_config(options)
     options.log_level = "debug" -- this level logs the failures of commands and queries
     local show = shows.new(options[1], io.stdout)
-    local self = setmetatable({ options = options, show = show, reload = reloads.new(options[1], show) }, dev)
+    local self = setmetatable({ options = options, show = show, reload = reloads.new(options[1], show),
+      has_prompt = not options.no_repl and tty.isatty(0) and tty.isatty(1) }, dev)
     while not (self.reload:is_saved() and self:loads()) do
       if workers.take_signal() or show.closed then return end
       cluster.sleep(0.05)

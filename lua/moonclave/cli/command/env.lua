@@ -2,11 +2,10 @@ local program = require "moonclave.program"
 
 local function quoted(text) return "'" .. text:gsub("'", "'\\''") .. "'" end
 
--- Puts entries before those in the variable; an empty entry stands for Lua's default path. If the variable with Lua's
--- version in its name is set, Lua uses only that one.
+-- Puts entries before those that Lua 5.4 has now; an empty entry stands for its default path. Only 5.4 reads the
+-- variable with the version in its name, and it then ignores the one without, which LuaJIT, Neovim and nginx read.
 local function list(name, entries)
-  name = os.getenv(name .. "_5_4") and name .. "_5_4" or name
-  return ('export %s=%s";${%s:-;}"'):format(name, quoted(entries), name)
+  return ('export %s_5_4=%s";${%s_5_4:-${%s:-;}}"'):format(name, quoted(entries), name, name)
 end
 
 -- Returns the absolute path of the folder whose moonclave/ has this module as a file.
@@ -23,9 +22,9 @@ return {
   summary = "print the variables that let other Lua programs find the library",
   usage = "",
   help = [[
-Prints assignments of PATH, LUA_PATH and LUA_CPATH for a POSIX shell. After this line, `moonclave` is this program, and
-`require "moonclave.sim"` works in lua5.4 and busted. You need it if Moonclave is not installed where Lua looks: in a
-source tree, or a tree of luarocks.
+Prints assignments of PATH, LUA_PATH_5_4 and LUA_CPATH_5_4 for a POSIX shell. After this line, `moonclave` is this
+program, and `require "moonclave.sim"` works in lua5.4 and busted. Other versions of Lua are not affected. You need it
+if Moonclave is not installed where Lua looks: in a source tree, or a tree of luarocks.
 
   eval "$(moonclave env)"
 ]],

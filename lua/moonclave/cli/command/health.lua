@@ -27,11 +27,18 @@ local function add_silent(report, code, id, disables, text, err)
   add(report, { code = code, id = id, disables = disables, text = text .. " (" .. err.message:sub(1, 100) .. ")" })
 end
 
+-- Asks the leader through the node that answers, for a user who reaches only that one, as through a tunnel.
+local function ask_through_node(cluster)
+  local overview = cluster.client:call("cluster/overview", nil, cluster:where(ANSWER_S))
+  return overview and type(overview.leader) == "table" and overview.leader.health
+end
+
 -- Asks the leader that the node names; if that one does not lead any more, it may name another.
 local function ask_leader(cluster, report)
   for _ = 1, 3 do
     if report.leads or report.leader_address == "" then break end
     local other, err = ask(cluster, report.leader_address)
+    other = other or ask_through_node(cluster)
     if not other then
       add_silent(report, "leader_silent", report.leader, false, "leads, but cannot be reached from here", err)
       break
@@ -41,31 +48,46 @@ local function ask_leader(cluster, report)
   return report
 end
 
--- Asks each member about its problems.
+-- Asks the other members about their problems. Returns a list of { id, result, err } that includes the given report.
 local function ask_members(cluster, report)
-  local servers, addresses = {}, {}
+  local ids, addresses = {}, {}
   for _, server in ipairs(report.servers) do
     if server.id ~= report.id and server.address ~= "" then
-      servers[#servers + 1], addresses[#addresses + 1] = server, server.address
+      ids[#ids + 1], addresses[#ids + 1] = server.id, server.address
     end
   end
+  local answers = { { id = report.id, result = report } }
   for i, answer in ipairs(cluster.client:ask_each(addresses, "health", ANSWER_S)) do
-    local server, other = servers[i], answer.result
-    if other then
-      for _, problem in ipairs(other.problems) do
-        if problem.id == server.id or problem.id == "" then add(report, problem) end
+    answers[i + 1] = { id = ids[i], result = answer.result, err = answer.err }
+  end
+  return answers
+end
+
+-- If the leader hears a member that cannot be reached from here, the fault is on this side: a tunnel, or a resolver.
+local function add_answers(report, answers)
+  local unasked = {}
+  for _, answer in ipairs(answers) do
+    for _, problem in ipairs(answer.id ~= report.id and answer.result and answer.result.problems or {}) do
+      if problem.id == answer.id or problem.id == "" then add(report, problem) end
+    end
+    if not answer.result and not is_listed(report, nil, answer.id) then
+      if report.leads then
+        unasked[#unasked + 1] = answer.id
+      else
+        add_silent(report, "no_answer", answer.id, true, "cannot be reached from here", answer.err)
       end
-    elseif not is_listed(report, nil, server.id) then
-      add_silent(report, "no_answer", server.id, true, "cannot be reached from here", answer.err)
     end
   end
+  if not unasked[1] then return end
+  add(report, { code = "unasked", id = "", note = true,
+    text = table.concat(unasked, ", ") .. " cannot be reached from here, so this is the leader's view" })
 end
 
 return {
   summary = "check whether the cluster would survive losing a node",
   usage = "[--addr HOST:PORT,HOST:PORT] [--json]",
   help = [[
-Asks a node, the leader and then every member. Prints one line; if there are several problems, a line for each. If
+Asks a node, every member and then the leader. Prints one line; if there are several problems, a line for each. If
 the cluster keeps idempotency keys, a last line says how far back they reach.
 
 Exit codes: 0 healthy, 1 degraded (it serves requests, but needs attention), 3 unavailable (no leader, the leader's
@@ -80,8 +102,11 @@ state is wrong or disputed, the leader has stopped applying, no voter is healthy
     return { state = "unavailable", text = text }, text, STATUS.unavailable
   end,
   run = function(_, cluster)
-    local report = ask_leader(cluster, cluster:call "health")
-    ask_members(cluster, report)
+    local first = cluster:call "health"
+    local answers = ask_members(cluster, first)
+    -- The leader is asked last: by then it has noticed a member that hangs.
+    local report = ask_leader(cluster, cluster.client:call("health", nil, cluster:where(ANSWER_S)) or first)
+    add_answers(report, answers)
     report = program.judge(report)
     local lines = { report.text }
     for i, problem in ipairs(#report.problems > 1 and report.problems or {}) do

@@ -2,7 +2,7 @@ local commands = require "moonclave.cli.shell.commands"
 local help = require "moonclave.cli.shell.help"
 local tty = require "moonclave.tty"
 
-local WIDTH_MAX, FOUND_MAX = 100, 10
+local WIDTH_MAX = 100
 
 -- Text that is longer than the screen goes to the pager. Returns the text that is still to be printed.
 local function paged(text)
@@ -22,11 +22,7 @@ local function from_guide(words)
   if words == "guide" then return help.topics(width) .. "\n\n" .. text.render(guide.questions(), width, colours) end
   local blocks = guide.blocks(words)
   if blocks then return text.render(blocks, width, colours) end
-  local found = guide.search(words)
-  if not found[1] then return nil end
-  local lines = { text.render(found[1].blocks, width, colours), "\nThis section, and others with the same words:" }
-  for i = 1, math.min(#found, FOUND_MAX) do lines[#lines + 1] = ("  %s help %s"):format(arg[0], found[i].section) end
-  return table.concat(lines, "\n")
+  return help.search(words, width, colours, function(name) return arg[0] .. " help " .. name end)
 end
 
 return {
@@ -34,8 +30,8 @@ return {
   usage = "[COMMAND | settings | TOPIC | WORD...] [--man] [--completion bash|zsh] [--commands] [--topics]",
   help = [[
 Explains a command and its flags, or shows a topic of the guide. TOPIC/SECTION is one section. guide/TOPIC is the topic
-even if a command has the same name. Other words are searched for in the guide. In a terminal, long pages go to $PAGER
-(less). Each node also serves the guide at /docs.
+even if a command has the same name. Other words are searched for in the guide, its reference and the help of the
+commands. In a terminal, long pages go to $PAGER (less). Each node also serves the guide at /docs.
 
   moonclave help start
   moonclave help member add

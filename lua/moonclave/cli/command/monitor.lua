@@ -54,7 +54,8 @@ local FIGURES = { -- title, expression, unit, legend
   { "State", 'max(moonclave_limit_used{limit="state"})', "bytes" },
 }
 local OVERVIEW = "`proposals_total` `proposal_duration_seconds` `disk_persist_duration_seconds` " ..
-  "`peer_lag_entries{peer}` `http_responses_total{code}` `process_resident_memory_bytes`"
+  "`peer_lag_entries{peer}` `http_responses_total{code}` `process_resident_memory_bytes` " ..
+  "`app_seconds_total{kind,name}` `app_errors_total{kind,name}` `app_table_bytes{name}`"
 local UNITS = { -- the first pattern that matches counts
   { "_bytes_total$", "Bps" }, { "_seconds_total$", "percentunit" }, { "_total$", "cps" }, { "_bytes", "bytes" },
   { "_seconds$", "s" }, { "", "none" },
@@ -107,8 +108,8 @@ local function board(job)
   put_graphs(panels, OVERVIEW, 4)
   for i, row in ipairs(rows_of "Metrics") do
     local group = { type = "row", title = row[1], collapsed = true, panels = {} }
-    put(panels, group, 0, 19 + i, 24, 1)
-    put_graphs(group.panels, row[2], 20 + i)
+    put(panels, group, 0, 27 + i, 24, 1)
+    put_graphs(group.panels, row[2], 28 + i)
   end
   return json { title = "Moonclave", uid = "moonclave", schemaVersion = 39, refresh = "30s", graphTooltip = 1,
     time = { from = "now-1h", to = "now" }, panels = panels, templating = { list = {

@@ -10,7 +10,7 @@ local FILES = {
 
 -- The annotations of these modules go into .types. That folder is hidden, so it is not a part of the deployed app.
 local TYPES = {
-  "meta.fsm", "meta.api", "meta.cluster", "meta.http", "meta.policy", "meta.sim",
+  "meta.fsm", "meta.api", "meta.cluster", "meta.http", "meta.crypto", "meta.jwt", "meta.policy", "meta.sim",
   "sim", "sim.app", "sim.cluster", "sim.random", "linearizable.model",
 }
 
@@ -48,11 +48,21 @@ local function declarations(module, text)
   return table.concat(parts, "\n\n") .. "\n\nreturn M\n"
 end
 
+-- Returns how the app's .busted calls this program: by its name if that is on the PATH, and otherwise by its path.
+local function program_name()
+  for folder in (os.getenv "PATH" or ""):gmatch "[^:]+" do
+    local file <close> = io.open(folder .. "/moonclave")
+    if file then return "moonclave" end
+  end
+  return program.path()
+end
+
 local function make_files(path, name)
   local library = require "moonclave.library"
+  local words = { NAME = name, PROGRAM = ("%q"):format(program_name()):sub(2, -2) }
   make_folder(path .. "/spec")
   for _, row in ipairs(FILES) do
-    make_file(path .. "/" .. row[2], (library.read("moonclave/cli/new/" .. row[1]):gsub("@NAME@", name)))
+    make_file(path .. "/" .. row[2], (library.read("moonclave/cli/new/" .. row[1]):gsub("@(%u+)@", words)))
   end
   make_folder(path .. "/.types")
   for _, module in ipairs(TYPES) do
@@ -84,7 +94,7 @@ and checks Moonclave's functions.
     make_folder(path)
     local done, err = pcall(make_files, path, name)
     if not done then -- an incomplete app is removed, for example after the disk was full
-      require "moonclave.cli.shell.setup".remove(path)
+      require "moonclave.cli.nodes.setup".remove(path)
       error(err, 0)
     end
     local lines = { "created " .. path .. ":" }

@@ -6,10 +6,11 @@ return {
   help = [[
 A Lua prompt with the cluster as functions: status(), members(), transfer"n2", and each command and query of the app by
 its name: put{ key = "a", value = "1" }. ADDR is the address of any node, or several separated by commas (default:
-127.0.0.1:5001). help() lists all functions.
+127.0.0.1:5001). help() lists all functions. `state` is the cluster's state, read-only and in pages: state.items.a. The
+commands of the shell are functions, too: export "state.jsonl".
 
-With the data folder of a node, on its own machine, Lua runs on the node itself, with a read-only view of its state:
-count(state.items).
+With the data folder of a node, on its own machine, Lua runs on the node itself, where a loop over a large state is
+faster.
 
 -e EXPR evaluates an expression and exits; you can give several. Input from a pipe works the same way. There are no
 colours or questions then: dangerous operations need -y, and the first expression that fails ends it. Exit codes: 0
@@ -28,6 +29,7 @@ history. NO_COLOR is respected.
     { "json", "print each result as a line of JSON, errors too (on standard error)" },
     { "yes", "do not ask for confirmation; same as -y" },
     flags.SECRET, flags.CONFIG,
+    { "nodes", hidden = true, value = "FOLDER" }, { "reset", hidden = true }, -- from nodes/children.lua
     { "expressions", hidden = true, short = "e", list = true, value = "EXPR",
       missing = "-e needs an expression: -e 'members()'" },
   },

@@ -5,12 +5,16 @@ local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
+local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
+local moments = require "moonclave.cli.archive.moments"
 local printer = require "moonclave.cli.printer"
+local program = require "moonclave.program"
+local storages = require "moonclave.cli.archive.storage"
 local terminal = require "moonclave.cli.shell.terminal"
 local workers = require "moonclave.workers"
 
-local ATTEMPT_S, PAUSE_S = 10.0, 0.2
+local ATTEMPT_S, PAUSE_S, CHECK_S = 10.0, 0.2, 3600
 local PIECE_BYTES, PIECE_BYTES_MIN = 131072, 512 -- a piece takes some milliseconds to apply
 
 -- A retry may succeed after these errors. The value is true if the step may have been done.
@@ -69,6 +73,44 @@ local function send_file(job, cluster, path)
   end)
 end
 
+-- Sends a piece of the SQL tables to each member that has taken all pieces so far. No bytes end the file, which the
+-- node then checks.
+local function send_rows(job, members, offset, bytes)
+  local timeout = bytes == "" and CHECK_S or job.timeout
+  for _, member in ipairs(members) do
+    if workers.take_signal() then fail("unavailable", "interrupted: the cluster is as it was") end
+    member.err = member.err or select(2, job.client:call("admin/tables",
+      { { id = job.upload, offset = offset, bytes = bytes }, { timeout = timeout } },
+      { address = member.address, timeout = timeout + 2 }))
+  end
+end
+
+-- The rows go to each node's disk, and not through the log. A majority of the voters must have them.
+local function send_tables(job, cluster, path)
+  local reader <close>, members, offset = archive.reader(true), cluster:call "members", 0
+  local piece = math.min(PIECE_BYTES * 2, cluster:call "config".settings.entry_bytes_max.value // 2)
+  job.upload = math.floor(channel.random() * 2 ^ 53) + 1
+  backups.each_piece(cluster, "tables", path, function(bytes)
+    if not bytes then return true end
+    local data, rows, text = reader:feed(bytes)
+    for at = 1, data and #rows or 0, piece do send_rows(job, members, offset + at - 1, rows:sub(at, at + piece - 1)) end
+    offset = offset + (data and #rows or 0)
+    return data, rows, text
+  end)
+  send_rows(job, members, offset, "")
+  local lead, failed = 0, nil
+  for _, member in ipairs(members) do
+    if member.role ~= "learner" then lead = lead + (member.err and -1 or 1) end
+    if member.err then
+      failed = member
+      cluster:print(("%s did not take the SQL tables, and will need a copy: %s"):format(member.id, member.err.message))
+    end
+  end
+  if lead > 0 then return end
+  fail(failed.err.code, "no majority of the voters has taken the SQL tables, so nothing has changed; %s: %s", failed.id,
+    failed.err.message)
+end
+
 local function commit(job)
   job.unsure = false
   local answer, err = ask(job, "commit", job.id)
@@ -79,7 +121,7 @@ end
 
 -- Restores the backup. After a failure, tries once to cancel it; if that fails too, the cluster gives up by itself.
 local function restore(job, cluster, path, reader)
-  local origin, meta = reader:origin()
+  local origin, meta = reader:origin(job.without_rows)
   job.id = must(ask(job, "begin", math.floor(channel.random() * 2 ^ 53), origin, meta, job.settings)).id
   reader:close()
   local done, result = pcall(function()
@@ -123,33 +165,84 @@ local function plan_settings(cluster, status, about, from)
   return settings
 end
 
+-- Reads a backup, and checks that it can be restored. Returns its reader and its description.
+local function check_file(cluster, path, name, without_rows)
+  local reader, about = backups.read(cluster, path, nil, without_rows)
+  local wrong = reader:system().error
+  if wrong then fail("script_error", "%s: the app in it does not load: %s", name, wrong) end
+  return reader, about
+end
+
+-- Makes the backup of the moment that --to names. Returns its path, which is in the temporary folder.
+local function make_moment(options, cluster, temporary)
+  local kept <close> = files.open(options[1], options.via)
+  return moments.make_backup(cluster, kept, options.moment, temporary.path)
+end
+
+-- Does --verify or --output for an archive.
+local function use_archive(options)
+  local alone = terminal.alone(options)
+  if not options.to then
+    local kept <close> = files.open(options[1], options.via)
+    return moments.verify(alone, kept)
+  end
+  local temporary <close> = storages.temporary()
+  local path = make_moment(options, alone, temporary)
+  local about, text = backups.verify(alone, path)
+  if options.output then
+    local file <close> = backups.create(options.output)
+    backups.each_piece(alone, "writing", path, function(bytes) return not bytes or file:write(bytes) or true end)
+    file:keep()
+  end
+  return about, (options.output or options[1] .. " at " .. options.to) .. text:sub(#path + 1)
+end
+
+local function check_archive(options)
+  if options.output == "-" then flags.usage "--output needs the name of a file" end
+  if options.output and options.verify then flags.usage "--output cannot be used with --verify" end
+  if options.verify and not options.to then return end
+  if not options.to then flags.usage("say which moment of the archive %s: --to TIME, INDEX or latest", options[1]) end
+  options.moment = moments.parse(options.to) or
+    flags.usage("--to %s: give an index, latest, or a time such as 2026-12-26T14:30:05Z", options.to)
+end
+
 return {
-  summary = "replace the cluster's state with a backup",
-  usage = "FILE [--addr HOST:PORT] [--yes] [flags]",
+  summary = "replace the cluster's state with a backup, or a moment of an archive",
+  usage = "FILE | DIR --to MOMENT [--addr HOST:PORT] [--yes] [flags]",
   help = [[
-The cluster must be running. It may be new, and have any app. All nodes switch at the same log index. The state, the app
-with its config, and the idempotency keys come from the backup. A backup of another cluster also brings its settings,
-but does not raise state_bytes_max. The members and the log stay the cluster's own. Sessions end: a command that is sent
-again in one is refused (session_expired), not done twice. ctx.index and ctx.term go on far above the backup's.
+The cluster must be running. It may be new, and have any app. All nodes switch at the same log index. The state, the SQL
+tables, the app with its config, and the idempotency keys come from the backup. A backup of another cluster also brings
+its settings, but does not raise state_bytes_max. The members and the log stay the cluster's own. Sessions end: a
+command that is sent again in one is refused (session_expired), not done twice. ctx.index and ctx.term go on far above
+the backup's.
 
 FILE is checked first. Then this prints what will be replaced, and asks. Until the switch the cluster works as before.
 If anything fails before it, nothing changes.
 
+DIR is an archive of `moonclave backup --follow`. --to INDEX is the state after that entry, and --to TIME the state just
+before that time. A time is in UTC, unless it has an offset. `moonclave inspect log DIR` finds an entry.
+
   moonclave restore kv.backup --addr 127.0.0.1:5001
   moonclave restore --verify kv.backup
+  moonclave restore /mnt/archive/kv --to 2026-12-26T14:30:05Z
+  moonclave restore s3:bucket/kv --via rclone --to 81233 --output before.backup
 
-Exit code 70: FILE is damaged.
+Exit code 70: a file is damaged.
 ]],
-  connects = true,
+  connects = function(options) return options.abort or not (options.verify or options.output) end,
   arguments = { "FILE" },
   flags = {
     { "abort", "cancel the restore in progress, no matter who began it; takes no FILE" },
     { "json", "print the answer as JSON; needs --yes" },
+    { "to", "the moment of the archive: a time, an index, or latest", value = "MOMENT" },
+    { "output", "with --to: only write that moment as a backup; asks no node", value = "FILE" },
+    files.VIA,
     { "settings", "whose settings hold afterwards: backup or cluster (default: backup, if it is of another cluster)",
       value = "WORD", one_of = { "backup", "cluster" } },
     { "timeout", "give up after this long without an answer (60)", value = "SECONDS", min = 1, max = 86400,
       default = 60 },
-    { "verify", "only check FILE and print what is in it; asks no node" },
+    { "verify", "only check FILE or DIR and print what is in it; asks no node" },
+    { "without-rows", "leave the SQL tables empty; FILE need not have their rows" },
     { "yes", "do not ask for confirmation" },
   },
   check = function(options)
@@ -157,19 +250,29 @@ Exit code 70: FILE is damaged.
     if options.abort and path then flags.usage "--abort takes no FILE" end
     if options.abort then return end
     if not path then flags.usage("FILE is missing: %s restore FILE", arg[0]) end
+    if options.via or program.folder(path) then return check_archive(options) end
+    if options.to or options.output then
+      flags.usage("%s is not the folder of an archive, which --%s needs", path, options.to and "to" or "output")
+    end
     if options.verify then return backups.verify(terminal.alone(options), path) end
     if path == "-" then flags.usage "FILE is read twice, so it cannot be stdin" end
-    options.reader, options.about = backups.read(terminal.alone(options), path)
-    local wrong = options.reader:system().error
-    if wrong then fail("script_error", "%s: the app in it does not load: %s", path, wrong) end
+    options.reader, options.about = check_file(terminal.alone(options), path, path, options.without_rows)
   end,
   run = function(options, cluster)
+    if not cluster then return use_archive(options) end
     local path, about = options[1], options.about
     local job = { client = cluster.client, timeout = options.timeout, piece = PIECE_BYTES,
-      answered_at = channel.clock() }
+      without_rows = options.without_rows, answered_at = channel.clock() }
     if options.abort then
       local given_up = must(ask(job, "abort", 0))
       return given_up, ("the restore that began at index %d is cancelled: nothing has changed"):format(given_up.id)
+    end
+    local temporary <close> = options.moment and storages.temporary()
+    if temporary then
+      path = make_moment(options, cluster, temporary)
+      options.reader, about = check_file(cluster, path, options[1])
+      cluster:print(("moment:   index %d, %s, state hash %s"):format(about.index, files.time_text(about.time_ms),
+        about.state_hash))
     end
     local status = cluster:call "status"
     print_what_is_replaced(cluster, status, about)
@@ -177,6 +280,7 @@ Exit code 70: FILE is damaged.
       options.settings or status.cluster == about.cluster and "cluster" or "backup")
     job.settings = next(settings.taken) and settings.taken
     if not options.yes then cluster:confirm "this replaces all data of the cluster" end
+    if about.tables and not job.without_rows then send_tables(job, cluster, path) end
     job.answered_at = channel.clock()
     local index = restore(job, cluster, path, options.reader).index
     return { from_index = about.index, index = index, items = about.items, settings = settings },

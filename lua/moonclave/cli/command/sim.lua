@@ -22,6 +22,7 @@ a violation (or an app or sim.lua that does not load), 2 wrong usage.
   moonclave sim counter.lua --faults crash,pause  only these faults; --faults=-wipe: all except one
   moonclave sim apps/v1 --deploy apps/v2          an upgrade, in 100 seeds
   moonclave sim examples/kv --seed 7 --trace t.html
+  moonclave sim examples/kv --coverage lcov.info  which lines ran; `genhtml lcov.info` makes pages of it
 ]],
   arguments = { "APP" },
   flags = {
@@ -35,7 +36,9 @@ a violation (or an app or sim.lua that does not load), 2 wrong usage.
       one_of = { "model", "sqlite" }, default = "model" },
     { "jobs", "number of processes (one per core)", value = "J", min = 1, max = 256 },
     { "trace", "write the failing run, or the first one, as an HTML page", value = "FILE" },
-    { "coverage", "show which situations occurred" },
+    { "coverage", "show which lines of the state machine never ran, and write all counts in lcov's format",
+      value = "FILE" },
+    { "situations", "show which faults and situations occurred" },
     { "all", "run all seeds, even if some fail" },
     { "no-shrink", "print the failing run without shrinking it" },
     { "shrink-seconds", "how long to search for a shorter run (20)", value = "S", min = 1, max = 86400 },

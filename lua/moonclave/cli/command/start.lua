@@ -141,6 +141,9 @@ without one it is the key-value example. A new cluster begins when every node of
 answered with the same list. Later starts need only --id and --addr: the rest is in the data folder.
 When most nodes have new addresses, --peers tells each of them where to find the others.
 With --join an empty node joins a running cluster. It gets the app from the log.
+With --peers and --auto-join all nodes have the same flags: an empty node joins if the cluster exists,
+and a removed node sets its data folder aside and joins again. --join may then name later members,
+which are asked before a new cluster is started.
 
   moonclave start examples/kv --id n1 --addr 127.0.0.1:5001 --http-port 9091 --data data/n1 \
       --peers n1=127.0.0.1:5001,n2=127.0.0.1:5002,n3=127.0.0.1:5003
@@ -159,6 +162,9 @@ A config file has the same names, with _ for -. `peers` may be a list, `app` nam
     { "advertise", "address announced to others, if it differs (--addr)", value = "HOST:PORT" },
     { "peers", "all nodes of a new cluster, this one included: HOST:PORT or ID=HOST:PORT", value = "A,B,C" },
     { "join", "members of a running cluster that a new node joins: HOST:PORT", value = "A,B,C" },
+    { "auto-join", "with --peers: join if the cluster exists, and again after being removed" },
+    { "policy", "the membership policy: default, or statefulset for Kubernetes", value = "NAME",
+      one_of = { "default", "statefulset" } },
     { "label", "with --join: labels of this node, as in zone=a", value = "NAME=TEXT,..." },
     { "http-port", "port for HTTP, on the host of --addr", value = "PORT", min = 1, max = 65535 },
     { "http", "address for HTTP, if the host differs", value = "HOST:PORT" },
@@ -167,6 +173,7 @@ A config file has the same names, with _ for -. `peers` may be a list, `app` nam
     { "data", "data folder (./data/ID)", value = "DIR" },
     { "config", "a Lua file that returns a table of these flags", value = "FILE" },
     { "secret-file", "the cluster's secret, from `moonclave secret`", value = "FILE" },
+    { "app-secrets", "a folder with a file for each of api.secrets that is not in the environment", value = "DIR" },
     { "tls-cert", "TLS for the HTTP and Redis ports: a certificate, PEM; read again when it changes", value = "FILE" },
     { "tls-key", "the private key of --tls-cert, PEM", value = "FILE" },
     { "http-origins", "allow web pages from these sites, as in https://shop.example", value = "A,B,C" },
@@ -191,9 +198,10 @@ function start.run(options)
   end
   check_own(options)
   local peers, join = split_list("--peers", options.peers), split_list("--join", options.join)
-  if options.peers and options.join then
-    usage "--peers starts a new cluster, --join joins one: give one of them"
+  if options.peers and options.join and not options.auto_join then
+    usage "--peers starts a new cluster, --join joins one: give one of them, or add --auto-join"
   end
+  if options.auto_join and not options.peers then usage "--auto-join needs --peers, which names the first nodes" end
   options.secret_file = options.secret_file or os.getenv "MOONCLAVE_SECRET_FILE"
   for _, protocol in ipairs { "http", "redis" } do
     local port = options[protocol .. "_port"]
@@ -203,11 +211,13 @@ function start.run(options)
   check_exposure(options)
   return nil, nil, 0, { start = {
     id = options.id, address = options.addr, advertise = options.advertise or options.addr, peers = peers, join = join,
+    auto_join = options.auto_join, policy = options.policy == "statefulset" and "moonclave.policy.statefulset" or nil,
     labels = read_labels(options), settings = list_settings(file.settings, given),
     http = options.http, secret_file = options.secret_file, tls_cert = options.tls_cert, tls_key = options.tls_key,
     temporary_data = options.temporary_data or os.getenv "MOONCLAVE_TEMPORARY_DATA" ~= nil,
-    redis = options.redis, insecure = options.insecure and not options.secret_file,
-    data = options.data or "./data/" .. options.id, app = options[1] or not options.join and "examples/kv" or nil,
+    redis = options.redis, app_secrets = options.app_secrets, insecure = options.insecure and not options.secret_file,
+    data = options.data or "./data/" .. options.id,
+    app = options[1] or (options.peers or not options.join) and "examples/kv" or nil,
     origins = read_origins(options), config = options.app_config, log_level = options.log_level,
     log_json = options.log_json, stop_with_stdin = options.stop_with_stdin, api_user = options.api_user,
   } }

@@ -113,6 +113,9 @@ second, and how long commits took in the last seconds (p50: half of them were fa
 member its log as a bar (# committed, + not yet committed, . missing), how many entries it is behind, what it writes to
 disk, and its response time. For the selected member it also shows snapshot, memory and processor use.
 
+Below are the state's largest tables, and the commands, queries and routes of all members, the busiest first. `busy` is
+the share of the last interval that their calls took. For a route that includes waiting, so it can exceed 100%.
+
 Keys: arrows (or j, k) select a member; t makes it the leader, p a voter, d a learner; x removes it; a adds a node; q
 quits. Each action asks first, and tells you how many voters would be left and how many respond. If the output
 is not a terminal, use `moonclave status`. NO_COLOR is respected.

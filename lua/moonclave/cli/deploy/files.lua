@@ -44,9 +44,20 @@ function M.lines(before, after)
   return steps - removed, removed
 end
 
+-- Returns the files with those of each rock's folder joined into one text, under the folder's path.
+local function join_rocks(files)
+  local joined = {}
+  for _, path in ipairs(sorted_keys(files)) do
+    local folder = path:match "^lua_modules/share/lua/5%.4/[^/]+/"
+    joined[folder or path] = folder and (joined[folder] or "") .. path .. " " .. files[path] or files[path]
+  end
+  return joined
+end
+
 -- Returns { change, path, lines_added, lines_removed } for each file that differs. Both arguments map paths to
--- contents.
+-- contents. A folder of a rock counts as one file.
 function M.compare(before, after)
+  before, after = join_rocks(before), join_rocks(after)
   local all, list = {}, {}
   for _, files in ipairs { before, after } do
     for path in pairs(files) do all[path] = true end

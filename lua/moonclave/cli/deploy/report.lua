@@ -66,6 +66,7 @@ function M.complete(found)
     report[kind] = { added = missing(trial.after[kind], trial.before[kind]),
       removed = missing(trial.before[kind], trial.after[kind]) }
   end
+  if trial.sql.adds[1] or trial.sql.drops[1] then report.sql = { added = trial.sql.adds, removed = trial.sql.drops } end
   local changes, commands, worst = trial.changes, trial.commands, failing(trial)[1]
   report.state = { added = changes.added, removed = changes.removed, changed = changes.changed,
     index = found.about.index, bytes_before = trial.bytes_before, bytes_after = trial.bytes_after,
@@ -146,9 +147,11 @@ function M.text(found)
       ("%d -> %d"):format(version.from, version.to))
   end
   if report.files then add_files(lines, report) end
+  if report.left_out then add(lines, "left out  %s", report.left_out) end
   if report.state then
     add_names(lines, "commands", report.commands)
     add_names(lines, "queries", report.queries)
+    if report.sql then add_names(lines, "sql", report.sql) end
     add_state(lines, found)
     add(lines, "takes     %.1f ms here%s", report.takes_ms,
       report.takes_ms >= LONG_MS and ": commands and queries wait for about as long" or "")

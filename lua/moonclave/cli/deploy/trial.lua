@@ -5,6 +5,7 @@ local changes = require "moonclave.cli.deploy.changes"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local fsm = require "moonclave.fsm"
+local schema = require "moonclave.schema"
 
 local M = {}
 
@@ -58,8 +59,8 @@ local function integer(number) return math.tointeger(number) or math.tointeger(n
 -- batch of the Redis port counts as a command.
 local function apply_each(machine, log, last, note)
   local count = 0
-  local function apply(entry, name, arguments, call)
-    local code, reply, bytes = machine:apply(entry, name, arguments)
+  local function apply(entry, name, arguments, call, user)
+    local code, reply, bytes = machine:apply(entry, name, arguments, user)
     if code == "internal" then check("", code) end
     local inner = call and code == "ok" and fsm.batch_replies(bytes)[1]
     if inner then code, reply = inner.code, inner.answer end
@@ -76,7 +77,7 @@ local function apply_each(machine, log, last, note)
         local call = arguments[at]
         if type(call) == "table" and call[1] and apply(entry, name, { arguments[1], call }, call) then return end
       end
-    elseif apply(entry, name, arguments) then
+    elseif not command["$import"] and apply(entry, name, arguments, nil, command[3]) then
       return
     end
   end
@@ -127,8 +128,9 @@ end
 -- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), then tries the commands in `log`. Returns {
 -- had_app, from, to, took_ms, logged }. If the cluster would refuse the version, the result also has `refused` and
 -- `traceback`. Otherwise it has `before` and `after` (the names that each version serves), `changes` (between the
--- states, as in changes.lua), `bytes_before`, `bytes_after` and `commands`.
-function M.run(reader, about, bundle, log)
+-- states, as in changes.lua), `bytes_before`, `bytes_after`, `commands`, `sql` (the result of schema.compare), and the
+-- new version's `machine`. `may_drop` allows a version that drops data of SQL tables.
+function M.run(reader, about, bundle, log, may_drop)
   local app, trial = reader:system(), { bytes_before = 0, bytes_after = 0 }
   local old, new = fsm.new(about.settings), fsm.new(about.settings)
   trial.had_app = not app.error -- if the old app does not load, the new one starts with its first state
@@ -141,7 +143,7 @@ function M.run(reader, about, bundle, log)
   -- The real index, time and seed of the deploy's entry are not known yet.
   local now_ms, began = os.time() * 1000, channel.clock()
   local entry = { index = about.index + 1, term = about.term, fence_offset = app.fence_offset,
-    time = math.max(now_ms, about.time_ms), seed = now_ms }
+    time = math.max(now_ms, about.time_ms), seed = now_ms, may_drop = may_drop }
   local code, text
   if trial.had_app then
     code, text, trial.from, trial.to = new:upgrade(bundle, entry)
@@ -156,6 +158,8 @@ function M.run(reader, about, bundle, log)
     return trial
   end
   trial.before, trial.after, trial.changes = old:names(), new:names(), changes.between(old, new)
+  trial.sql = schema.compare((old:sql() or {}).tables or {}, (new:sql() or {}).tables or {})
+  trial.machine = new
   each_piece(new, function(bytes) trial.bytes_after = trial.bytes_after + #bytes end)
   trial.commands = try_commands(old, new, trial.had_app and log or {}, entry)
   return trial

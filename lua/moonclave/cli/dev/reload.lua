@@ -57,6 +57,7 @@ function reload:work(addresses, send)
     return send("refused " .. why:gsub(" %-%-force sends.*", ""):gsub("\nstack traceback:.*", ""))
   end
   send(result.same and "same " or "reloaded " .. summary(result))
+  if result.left_out then send("omitted " .. result.left_out) end
   local flags = { app = self.app, entries = ENTRIES, seed = 1 }
   for _, one in ipairs((require "moonclave.cli.check.command".find(self.bundle, flags))) do
     local position = one.line > 0 and one.file .. ":" .. one.line or one.file
@@ -79,6 +80,11 @@ end
 
 function reload:handle_message(kind, text)
   if kind == "finding" then return self.show:problem("warning", text, self.sent) end
+  if kind == "omitted" then
+    if text ~= self.left_out then self.show:say("warning", "left out: " .. text) end
+    self.left_out = text
+    return
+  end
   if kind == "refused" then
     self.show:problem("error", text, self.sent)
     self.show:say("waiting", "the old version keeps running")

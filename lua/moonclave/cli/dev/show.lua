@@ -68,14 +68,17 @@ local function label_of(level, component, text)
   if component == "fsm" or component == "app" then return "log" end
 end
 
--- Handles a line of a node's log. `bundle` is the app that runs, and `now` is in seconds.
-function show:log(node, line, bundle, now)
+-- Handles a line of a node's log. `bundle` is the app that runs, and `now` is in seconds. While a node `replays` its
+-- log after a restart, the lines of its state machine are old.
+function show:log(node, line, bundle, now, replays)
   local level, component, text = line:match "^%d%S+Z (%u+) +(%S+) +(.*)$"
   -- The line is from print, or a node that cannot start.
   if not level then level, component, text = "INFO", "app", line end
+  if replays and component == "fsm" then return end
   local label = label_of(level, component, text)
-  if not label or self:is_repeated(node, text, label ~= "log", now) then return end
+  if not label or self:is_repeated(node, (text:gsub("^id %x+: ", "")), label ~= "log", now) then return end
   if label == "log" then return self:say(label, text) end
+  if component == "host" or component == "raft" then text = ("n%d: %s"):format(node, text) end
   local message, traceback = text:match "^(.-) | (.*)$"
   self:problem(label, message or text, bundle, traceback)
 end

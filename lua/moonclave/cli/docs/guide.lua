@@ -5,8 +5,9 @@ local M = {}
 
 -- The topics, in the order of reading.
 local NAMES = {
-  "tutorial", "install", "apps", "developing", "reference", "http", "clients", "redis", "operating", "page",
-  "backup", "monitoring", "security", "design",
+  "tutorial", "install", "apps", "modules", "workflows", "sql", "libraries", "developing", "debugging", "reference",
+  "http", "clients", "redis", "migrating", "operating", "balancers", "page", "backup", "monitoring", "security",
+  "users", "design",
 }
 
 -- Only the program has the guide. In another Lua interpreter there are no topics.
@@ -104,6 +105,12 @@ local function patterns_of(words)
   return patterns
 end
 
+-- Does a text have all the words that a search would look for?
+function M.has_words(text, words)
+  local patterns = patterns_of(words)
+  return patterns[1] ~= nil and hits(text, patterns) > 0
+end
+
 -- Keeps only the matching rows of a table that has some.
 local function narrow(block, patterns)
   local rows = {}
@@ -117,7 +124,7 @@ end
 -- ranks highest, then the answer to a common question, then a heading that contains the words.
 function M.search(words)
   local patterns, found, answers = patterns_of(words), {}, {}
-  for question, name, anchor in text_of(M.questions()):gmatch "(%b[])%((%l+)%.md#(.-)%)" do
+  for question, name, anchor in text_of(M.questions() or {}):gmatch "(%b[])%((%l+)%.md#(.-)%)" do
     answers[name .. "/" .. anchor] = hits(question, patterns) > 0
   end
   for _, topic in ipairs(patterns[1] and M.topics() or {}) do

@@ -2,7 +2,7 @@
 -- its chapter. Each function, value, class and alias gets an entry.
 local M = {}
 
-local FILES = { "fsm", "lua51", "api", "cluster", "http", "policy", "sim" }
+local FILES = { "fsm", "app", "pure", "lua51", "api", "cluster", "http", "crypto", "jwt", "workflows", "policy", "sim" }
 
 -- The types of sim.lua are declared beside their code: a file, and patterns for the names of its entries.
 local SIM = {
@@ -11,10 +11,24 @@ local SIM = {
   { "sim/random", "^random:" },
 }
 
+-- So are the functions of the client library.
+local CLIENT = {
+  { "client/client", "^client[.:]", "^moonclave%.client$" },
+  { "client/arguments", "^moonclave%.client%." },
+  { "client/errors", "^moonclave%.client%." },
+  { "client/events", "^moonclave%.client%." },
+  { "client/addresses", "^moonclave%.client%." },
+}
+
+local CLIENT_HEAD = [[
+## The Lua client
+
+A program in Lua 5.4 calls a cluster with `require "moonclave"`. Functions that fail return nil and an error.]]
+
 local HEAD = [[
 # Everything a script may call
 
-The functions, tables and fields of `fsm.lua`, `api.lua`, `policy.lua` and `sim.lua`.
+The functions, tables and fields of `fsm.lua`, `api.lua`, `policy.lua` and `sim.lua`, and of the Lua client.
 
 `moonclave help expire`, or `help "expire"` at the prompt, shows one entry. A `?` marks what may be nil. This page is
 made from the annotations that editors read (`lua/moonclave/meta`).]]
@@ -33,7 +47,9 @@ end
 local function add_tag(entry, tag, rest)
   local name, kind
   if tag == "class" then
-    entry.name, entry.class = rest, true
+    entry.name, entry.class = rest:match "^%S+", true
+  elseif tag == "private" then
+    entry.is_private = true
   elseif tag == "alias" then
     entry.name, entry.signature = rest:match "^(%S+) (.*)"
   elseif tag == "field" or tag == "param" then
@@ -86,11 +102,38 @@ local function read(folder, name)
   return file:read "a"
 end
 
-local function add_sim(entries, folder)
-  for _, wanted in ipairs(SIM) do
+local function add_declared(entries, folder, sources)
+  for _, wanted in ipairs(sources) do
     for _, entry in ipairs(M.entries(read(folder .. "/..", wanted[1]))) do
       for i = 2, #wanted do entries[#entries + 1] = entry.name:find(wanted[i]) and entry or nil end
     end
+  end
+  return entries
+end
+
+-- Returns the public entries of the client, under the names that its users write.
+local function client_entries(folder)
+  local entries = {}
+  for _, entry in ipairs(add_declared({}, folder, CLIENT)) do
+    entry.name = entry.name:gsub("^client%.", "moonclave.")
+    entry.signature = entry.signature and entry.signature:gsub("^client%.", "moonclave.")
+    if not entry.is_private and (entry.parts[1] or entry.text ~= "") then entries[#entries + 1] = entry end
+  end
+  return entries
+end
+
+local function add_chapter(out, head, entries)
+  local links = {}
+  for i, entry in ipairs(entries) do links[i] = link(entry.name) end
+  out[#out + 1] = head
+  if #links > 5 then out[#out + 1] = "Entries: " .. table.concat(links, ", ") .. "." end
+  for _, entry in ipairs(entries) do
+    local items = {}
+    for i, part in ipairs(entry.parts) do items[i] = item(part) end
+    out[#out + 1] = "### " .. entry.name
+    if entry.signature then out[#out + 1] = "    " .. entry.signature end
+    if entry.text ~= "" then out[#out + 1] = escape(entry.text:sub(1, -2)) end
+    if items[1] then out[#out + 1] = table.concat(items, "\n") end
   end
 end
 
@@ -99,20 +142,10 @@ function M.page(folder)
   local out = { HEAD }
   for _, name in ipairs(FILES) do
     local source = read(folder, name)
-    local entries, links = M.entries(source), {}
-    if name == "sim" then add_sim(entries, folder) end
-    for i, entry in ipairs(entries) do links[i] = link(entry.name) end
-    out[#out + 1] = source:match "%-%-%[%[\n(.-)\n%]%]"
-    if #links > 5 then out[#out + 1] = "Entries: " .. table.concat(links, ", ") .. "." end
-    for _, entry in ipairs(entries) do
-      local items = {}
-      for i, part in ipairs(entry.parts) do items[i] = item(part) end
-      out[#out + 1] = "### " .. entry.name
-      if entry.signature then out[#out + 1] = "    " .. entry.signature end
-      if entry.text ~= "" then out[#out + 1] = escape(entry.text:sub(1, -2)) end
-      if items[1] then out[#out + 1] = table.concat(items, "\n") end
-    end
+    add_chapter(out, source:match "%-%-%[%[\n(.-)\n%]%]",
+      add_declared(M.entries(source), folder, name == "sim" and SIM or {}))
   end
+  add_chapter(out, CLIENT_HEAD, client_entries(folder))
   return table.concat(out, "\n\n") .. "\n"
 end
 

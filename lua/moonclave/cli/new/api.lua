@@ -1,12 +1,13 @@
--- @NAME@: the HTTP routes.
+-- @NAME@: the HTTP routes, and a task.
 -- A handler is a coroutine: propose and query look like ordinary calls, and wait for the cluster. Without this file
 -- every command and query is still served: POST /v1/command/add, GET /v1/query/get.
 local cluster = require "moonclave.cluster"
+local http = require "moonclave.http"
 
 ---@type table<string, moonclave.handler>
 local routes = {}
 ---@type moonclave.api
-local api = { routes = routes }
+local api = { routes = routes, tasks = {} }
 
 -- The HTTP response for what propose and query return. Status 503: certainly not done; 504: may or may not be done.
 local function answer(result, err)
@@ -32,14 +33,20 @@ routes["GET /items/:name"] = function(request)
   return answer(cluster.query("get", { name = request.params.name }, { consistency = request.query.consistency }))
 end
 
--- ?limit=10, and &after=LAST_NAME for the next page.
+-- ?limit=10, and &after=LAST_NAME for the next page. fsm.arguments checks them, and makes a number of the limit.
 routes["GET /items"] = function(request)
-  local limit = math.tointeger(tonumber(request.query.limit or 100))
-  if not limit or limit < 1 then
-    return answer(nil, { code = "bad_request", message = "limit is a whole number from 1" })
-  end
-  local range = { after = request.query.after, limit = math.min(limit, 1000) }
+  local range = { after = request.query.after, limit = request.query.limit }
   return answer(cluster.query("list", range, { consistency = request.query.consistency }))
+end
+
+-- A task runs on the leader, and starts again if it raises. If the app's config has a `webhook`, this task tells that
+-- URL how many kinds of items are in stock, whenever the number changes.
+function api.tasks.report(task)
+  for summary in task:live "summary" do
+    if not summary.webhook then return end
+    local response = assert(http.request { url = summary.webhook, method = "POST", json = { kinds = summary.kinds } })
+    assert(response.status < 300, "the webhook has refused the report")
+  end
 end
 
 return api

@@ -1,4 +1,5 @@
 -- @NAME@ in simulated clusters: `busted` in the app's folder.
+-- Each node runs api.lua. Tasks run while virtual time passes, and the spec answers the calls of moonclave.http.
 local sim = require "moonclave.sim"
 
 describe("@NAME@", function()
@@ -19,6 +20,34 @@ describe("@NAME@", function()
     local first, second = { name = "apple", count = 1 }, { name = "fig", count = 1 }
     assert.same({ first, second }, cluster:query("list", { limit = 2 }))
     assert.same({ { name = "pear", count = 1 } }, cluster:query("list", { after = "fig" }))
+  end)
+
+  it("serves its routes, and does a request that is repeated with its key once", function()
+    local cluster <close> = sim.cluster { app = "." }
+    local headers = { ["idempotency-key"] = "order-1" }
+    for _, node in ipairs { "n1", "n2" } do
+      local response = assert(cluster:request {
+        method = "POST", path = "/items/apple/add", json = { count = 3 }, headers = headers, node = node,
+      })
+      assert.same({ 200, { name = "apple", count = 3 } }, { response.status, response:json() })
+    end
+    local refused = assert(cluster:request { method = "GET", path = "/items?limit=0" })
+    assert.equal(400, refused.status)
+    assert.matches("'limit' must be an integer from 1", refused:json().error.message)
+  end)
+
+  it("reports to its webhook, and tries again after a failure", function()
+    local status, reported = 503, nil
+    local function webhook(call)
+      if status == 204 then reported = call:json() end
+      return { status = status }
+    end
+    local cluster <close> = sim.cluster { app = ".", config = { webhook = "https://example.com" }, http = webhook }
+    cluster:propose("add", { name = "apple", count = 3 })
+    cluster:run(5)
+    status = 204
+    cluster:run(30)
+    assert.same({ kinds = 1 }, reported)
   end)
 
   it("keeps what it has acknowledged when its leader is lost", function()

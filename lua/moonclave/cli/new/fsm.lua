@@ -5,26 +5,25 @@
 ---@type moonclave.fsm
 local fsm = { version = 1, commands = {}, queries = {} }
 
--- The arguments that a query takes. `GET /v1/query/list?limit=10` gives the number 10; other names are refused.
-fsm.arguments = { list = { after = "string", limit = "integer" } }
+-- The arguments of the commands and queries. Other calls are refused (400), and the error names the argument.
+local NAME = { type = "string", required = true, min = 1, max = 200 }
+local COUNT = { type = "integer", required = true, min = 1, max = 1000000000 }
+fsm.arguments = {
+  add = { name = NAME, count = COUNT },
+  take = { name = NAME, count = COUNT },
+  get = { name = NAME },
+  list = { after = "string", limit = { type = "integer", default = 100, min = 1, max = 1000 } },
+}
 
 -- The first state. `config` is the app_config of the node that started the cluster.
 function fsm.init(config)
-  return { items = {}, count_max = config.count_max or 1000000 }
+  return { items = {}, count_max = config.count_max or 1000000, webhook = config.webhook }
 end
 
 local function refuse(code, message) return nil, { code = code, message = message } end
 
--- What is wrong with a command's arguments, which can be any plain data; nil: nothing.
-local function objection(command)
-  if type(command.name) ~= "string" or command.name == "" then return "a name is a string that is not empty" end
-  if math.type(command.count) ~= "integer" or command.count < 1 then return "a count is a whole number from 1" end
-end
-
 -- Commands change the state, through the log. They return the answer, or nil and an error to refuse.
 function fsm.commands.add(state, command)
-  local wrong = objection(command)
-  if wrong then return refuse("bad_request", wrong) end
   local count = (state.items[command.name] or 0) + command.count
   if count > state.count_max then return refuse("too_many", ("at most %d of an item"):format(state.count_max)) end
   state.items[command.name] = count
@@ -32,8 +31,6 @@ function fsm.commands.add(state, command)
 end
 
 function fsm.commands.take(state, command)
-  local wrong = objection(command)
-  if wrong then return refuse("bad_request", wrong) end
   local count = (state.items[command.name] or 0) - command.count
   if count < 0 then return refuse("not_enough", ("there are %d"):format(count + command.count)) end
   state.items[command.name] = count > 0 and count or nil
@@ -45,10 +42,14 @@ function fsm.queries.get(state, query)
   return { name = query.name, count = state.items[query.name] or 0 }
 end
 
+function fsm.queries.summary(state)
+  return { kinds = count(state.items), webhook = state.webhook }
+end
+
 -- Up to `limit` items, in the order of their names, that follow the name `after`.
 function fsm.queries.list(state, query)
   local list = {}
-  local page = { after = query.after, limit = query.limit or 100 }
+  local page = { after = query.after, limit = query.limit }
   for name, count in range(state.items, page) do list[#list + 1] = { name = name, count = count } end
   return list
 end

@@ -7,7 +7,10 @@ local help = require "moonclave.cli.repl.help"
 local history = require "moonclave.cli.history"
 local check_options = require("moonclave.sim.names").check
 local printer = require "moonclave.cli.printer"
+local sql = require "moonclave.cli.sql"
+local state = require "moonclave.cli.repl.state"
 local view = require "moonclave.cli.shell.view"
+local workflows = require "moonclave.cli.repl.workflows"
 
 local M = {}
 
@@ -134,9 +137,9 @@ local function state_at(session, index)
     fail("not_found", "%s has no state at index %d: choose an index from %d to %d", status.id, index, first, past.last)
   end
   collectgarbage() -- Lua does not see how large the last call's replica is
-  local state = past:state(index)
+  local copy = past:state(index)
   session.past, past.origin = past, origin
-  return state
+  return copy
 end
 
 -- ---- the functions ----
@@ -235,15 +238,31 @@ function M.install(session, env)
     end
   end
 
+  function env.sql(statement, arguments, options)
+    if statement ~= nil and type(statement) ~= "string" then
+      fail("usage", 'sql takes a SELECT, as in sql "SELECT count(*) FROM entries"')
+    end
+    if arguments ~= nil and type(arguments) ~= "table" then
+      fail("usage", 'sql takes the values in a table, as in sql("SELECT * FROM entries WHERE account = ?", { "ann" })')
+    end
+    check_options("sql", options, { "consistency", "timeout" }, 0)
+    local rows, columns = nil, sql.TABLE_COLUMNS
+    if statement then rows, columns = sql.select(session, statement, state.plain(arguments), options or {}) end
+    rows = rows or sql.tables(session)
+    if rows[1] then session:hint(rows, { columns = columns }) end
+    return rows
+  end
+
   function env.deploy(app, options)
     if type(app) ~= "string" then fail("usage", 'deploy takes the path of an app, as in deploy "examples/kv"') end
-    check_options("deploy", options, { "dry_run" }, 0)
+    check_options("deploy", options, { "dry_run", "drop_data" }, 0)
     local dry = options and options.dry_run
     if not dry and not session.ask_person then
       session:confirm("all nodes will switch to the app in " .. app)
     end
     local json = session.style.format == "json" and (dry or session.yes)
-    local answer = run_command(session, "deploy", { app, dry_run = dry, yes = session.yes, json = json })
+    local answer = run_command(session, "deploy", { app, dry_run = dry, yes = session.yes, json = json,
+      drop_data = options and options.drop_data })
     if not dry then session:ask_app { timeout = 2.0 } end
     if answer then return answer end
   end
@@ -256,7 +275,7 @@ function M.install(session, env)
   end
 
   function env.at(index, ...)
-    if type(index) == "table" and ... then return require("moonclave.fsm").ranges.at(index, ...) end
+    if type(index) == "table" and ... then return state.ranges.at(index, ...) end
     if type(index) == "number" and math.tointeger(index) then return state_at(session, math.tointeger(index)) end
     fail("usage", "at takes an index of the log, as in at(120)")
   end
@@ -285,12 +304,15 @@ function M.install(session, env)
 
   env.null = channel.null
 
-  function env.json(value) return printer.json(value, session.style) end
+  function env.json(value) return printer.json(state.plain(value), session.style) end
 
   function env.show(value) return session:render(value, { colours = false }) end
 
   function env.help(name)
     if name == nil then return session:print(help.overview(session:app(), session.style.width, session.shadowed)) end
+    for global, value in pairs(env) do -- help(status) is help "status"
+      if rawequal(value, name) and (session.reserved[global] or session.app_names[global]) then name = global end
+    end
     local text = help.topic(tostring(name), session:app(), session.style.width)
     if not text then fail("not_found", 'there is no help about "%s": help() lists all topics', tostring(name)) end
     session:print(text)
@@ -328,11 +350,31 @@ local function shared(env, name, kind, builtin)
   end
 end
 
+-- Lets a module's `locks.take` be written as such, as `command.locks.take` and as `query.locks.holder`. If the module's
+-- name is not free, it is noted in session.shadowed.
+local function install_modules(session, env, app)
+  local modules = {}
+  for _, kind in ipairs { "query", "command" } do
+    for _, name in ipairs(kind == "query" and app.queries or app.commands) do
+      local module, own = name:match "^([%a_][%w_]*)%.(.+)$"
+      if module and not session.app_names[module] then
+        modules[module], env[kind][module] = modules[module] or {}, env[kind][module] or {}
+        modules[module][own], env[kind][module][own] = env[kind][name], env[kind][name]
+        if session.reserved[module] then session.shadowed[name] = kind end
+      end
+    end
+  end
+  for name, functions in pairs(modules) do
+    session.app_names[name] = true
+    rawset(env, name, session.reserved[name] or functions)
+  end
+end
+
 -- Adds a function for each command and query, in the tables `command` and `query`, and as a global if the name is free.
 -- Fills session.shadowed, which has the kind, "command" or "query", of each name that is not free.
 function M.install_app(session, env, app)
   local reserved = session.reserved
-  for name in pairs(session.app_names) do env[name] = reserved[name] end
+  for name in pairs(session.app_names) do rawset(env, name, reserved[name]) end
   env.command, env.query, session.app_names, session.shadowed = {}, {}, {}, {}
   for _, name in ipairs(app.queries) do
     env.query[name] = function(...)
@@ -348,10 +390,11 @@ function M.install_app(session, env, app)
     end
     session.app_names[name] = true
   end
+  workflows.install(session, env, app)
   for name in pairs(session.app_names) do
     local kind = env.command[name] and "command" or "query"
     if not reserved[name] then
-      env[name] = env[kind][name]
+      rawset(env, name, env[kind][name])
     else
       session.shadowed[name] = kind
       if help.row(help.functions, name) and type(reserved[name]) == "function" then
@@ -359,6 +402,7 @@ function M.install_app(session, env, app)
       end
     end
   end
+  install_modules(session, env, app)
 end
 
 return M

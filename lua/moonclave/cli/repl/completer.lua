@@ -4,13 +4,15 @@ local keywords = require "moonclave.cli.printer".keywords
 local M = {}
 
 -- These functions take the id of a server.
-local TAKES_ID = { remove = true, promote = true, demote = true, transfer = true, on = true, priority = true }
+local TAKES_ID = { remove = true, promote = true, demote = true, transfer = true, on = true, priority = true,
+  kill = true, start = true, pause = true, partition = true }
 
 -- ---- where the cursor is ----
 
 -- Reads the text up to the cursor, and returns what is still open there. First the calls and tables around the cursor,
 -- innermost last: { open = "{", "(" or "[", name = the name before it, field = is a field's name expected, seen = the
--- fields so far }. Then, within a comment or string, its kind; for a quoted string also its text and the name before.
+-- fields so far, key = the last of those }. Then, within a comment or string, its kind; for a quoted string also its
+-- text and the name before.
 local function scan(text)
   local stack, at, size = {}, 1, #text
   local name
@@ -54,7 +56,7 @@ local function scan(text)
       if inner and inner.open == "{" then
         if char == "," or char == ";" then inner.field = true end
         if char == "=" then
-          inner.field = false
+          inner.field, inner.key = false, name
           if name then inner.seen[name] = true end
         end
       end
@@ -141,14 +143,14 @@ end
 local function offer_fields(context, word)
   local path, separator, prefix = word:match "^(.*)([%.:])([%w_]*)$"
   local found = {}
-  if context.keys_of and path:find "^state" and separator == "." then
+  if context.keys_of and (path .. "."):find "^state%." and separator == "." then
     return prefix, matching(context.keys_of(path, prefix), prefix), function() return "" end
   end
   keys_into(found, value_of(context.environment, path), separator == ":")
   local list = matching(names_in(found), prefix)
   local callable = path == "command" or path == "query"
   return prefix, list, function(name)
-    if callable then return "{" end
+    if callable and type(found[name]) == "function" or context.arguments[path .. "." .. name] then return "{" end
     return type(found[name]) == "function" and "(" or ""
   end
 end
@@ -178,9 +180,14 @@ local function offer_command(context, text)
   if name == "format" then return word, matching({ "table", "lua", "json" }, word) end
 end
 
+-- `callee` is a name such as "put", "command.put" or "locks.acquire".
+local function arguments_of(context, callee)
+  return context.arguments[callee:match "[^%.:]+%.[^%.:]+$"] or context.arguments[callee:match "[^%.:]+$"]
+end
+
 local function offer_arguments(context, inner, word)
   local rest = {}
-  for _, argument in ipairs(context.arguments[inner.name:match "[^%.:]+$"] or {}) do
+  for _, argument in ipairs(arguments_of(context, inner.name) or {}) do
     if not inner.seen[argument] then rest[#rest + 1] = argument end
   end
   return word, matching(rest, word), function() return " = " end
@@ -197,6 +204,9 @@ local function offer(context, text)
   if within == "string" then
     callee = callee or inner and inner.name
     local names = TAKES_ID[callee] and context.ids() or callee == "help" and context.topics() or {}
+    if context.values_of and inner and inner.name and inner.key and not inner.field and callee == inner.name then
+      names = context.values_of(callee:gsub("^command%.", ""):gsub("^query%.", ""), inner.key, quoted) or names
+    end
     return quoted, matching(names, quoted), function() return '"' end
   elseif within then
     return "", {}
@@ -205,8 +215,7 @@ local function offer(context, text)
   local separator, field = text:match "[%)%]\"'%}]%s*([%.:])([%w_]*)$"
   if separator then return offer_methods(separator, field) end
   if word:find "[%.:]" then return offer_fields(context, word) end
-  if inner and inner.open == "{" and inner.field and inner.name and
-    context.arguments[inner.name:match "[^%.:]+$"] then
+  if inner and inner.open == "{" and inner.field and inner.name and arguments_of(context, inner.name) then
     local prefix, list, ending = offer_arguments(context, inner, word)
     if #list > 0 then return prefix, list, ending end
   end
@@ -240,6 +249,7 @@ end
 --   commands              the list of backslash commands
 --   ids(), topics()       return the ids of the members, and the topics of the help
 --   keys_of(path, prefix) (optional) returns the keys below a path that begins with `state`
+--   values_of(name, argument, prefix)  (optional) returns the texts that an argument of the app's function may be
 function M.complete(context, text, cursor)
   local before = text:sub(1, cursor)
   local prefix, list, ending = offer(context, before)

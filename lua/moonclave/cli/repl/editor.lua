@@ -10,6 +10,7 @@
 --   finished(text) -> whether Enter ends the input; otherwise it begins another line
 --   complete(text, at) -> how many bytes before the cursor to remove, what to insert, a text to show below, or nil
 --   idle() -> after how many seconds to call it again, a descriptor that wakes it earlier
+--   news() -> lines to print above the input, or nil; this handler is optional
 local tty = require "moonclave.tty"
 
 local M = {}
@@ -105,7 +106,11 @@ function editor:key()
   local key = ""
   repeat
     local seconds, wake = self.handlers.idle()
-    local prompt = self.handlers.prompt()
+    local prompt, news = self.handlers.prompt(), self.handlers.news and self.handlers.news()
+    if news then
+      io.stdout:write(move(self.row, "A"), "\r\27[J", news, "\n")
+      self.row, self.prompt = 0, nil
+    end
     if prompt ~= self.prompt then
       self.prompt = prompt
       self:draw()

@@ -97,7 +97,10 @@ end
 local function follow_hint(self, status, now)
   local leader = status.leader_address
   if self.target or self.fixed or status.role == "leader" then return end
-  if not leader or leader == "" or leader == self.address then return end
+  if not leader or leader == "" then -- this node may be cut off, so the next one is asked
+    return disconnect(self)
+  end
+  if leader == self.address then return end
   if now - (self.hints[leader] or -math.huge) < HINT_AGAIN_S then return end
   self.hints[leader] = now
   disconnect(self)

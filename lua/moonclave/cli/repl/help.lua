@@ -1,5 +1,7 @@
 -- The help texts: a row for each function and command of the REPL. Help for the app's commands and queries comes from
 -- the node.
+local printer = require "moonclave.cli.printer"
+
 local M = {}
 
 -- Each row has the name, how to call it, a summary, and optionally details and examples.
@@ -44,12 +46,29 @@ M.functions = {
   { "live", "live QUERY{ ... }", "show a query's result whenever it changes, until Ctrl-C",
     'Write live get{ key = "a" }. As a function, live takes a name, arguments, and the number of results to show.',
     { 'live("get", { key = "a" }, 5)' } },
+  { "sql", 'sql "SELECT ..."', "run a SELECT on the app's SQL tables; sql() lists them",
+    "Returns a list of rows. A table after the statement has the values of its parameters. This needs the role " ..
+    "`operate`.",
+    { 'sql "SELECT count(*) FROM entries"', 'sql("SELECT * FROM entries WHERE account = ?", { "ann" })' } },
   { "deploy", 'deploy "APP"', "deploy a new version of the app; shows what would change, and asks first",
     "The new version is first tried on a copy of the state. If the cluster would refuse it, nothing is sent. " ..
-    "dry_run = true only shows the changes. See `moonclave help deploy`.",
+    "dry_run = true only shows the changes, and drop_data = true allows dropping data of SQL tables. " ..
+    "See `moonclave help deploy`.",
     { 'deploy "examples/kv"', 'deploy("examples/kv", { dry_run = true })' } },
   { "backup", 'backup "FILE"', "write the cluster's state to a file", "See `moonclave help backup`.",
     { 'backup "kv.backup"', 'backup("kv.backup", { history = true })' } },
+  { "export", 'export "FILE"', "write the state, or one table, as JSON lines", "See `moonclave help export`.",
+    { 'export "state.jsonl"', 'export("items.jsonl", { table = "items" })' } },
+  { "import", 'import "FILE"', "write JSON lines into the state; asks first", "See `moonclave help import`.",
+    { 'import "state.jsonl"' } },
+  { "state", "state", "the cluster's state, read-only: state.items.a",
+    "A table is shown in pages of 20 keys. pairs, #, range, count, at, rank and copy work as in fsm.lua; the last " ..
+    "three read the whole table. Each access asks the leader, or the node chosen with `\\use`, so the state may " ..
+    "change during a loop. Without a leader, any node answers with what it has. at(INDEX) and export " ..
+    "show one moment. This needs the role `operate`.",
+    { "state", "state.items.a", "count(state.items)",
+      'for k, v in range(state.items, { prefix = "user/", limit = 5 }) do print(k, v.value) end' } },
+  { "more", "more()", "show the next page of a table of the state", nil, { "state.items", "more" } },
   { "at", "at(INDEX)", "return the state as it was after that entry of the log",
     "Fetches the recent history of the leader, or of the node chosen with `\\use`, and replays it here. The result " ..
     "is a copy in plain tables. This needs the same role as a backup. With a table, at(t, n) returns its nth key " ..
@@ -74,11 +93,17 @@ M.functions = {
     "work on its tables; key(...), unkey(s), status() and members() are " ..
     "available. Large results are cut.",
     { "\\attach data/n1", "state.items.a", "count(state.items)", "\\detach" } },
+  { "shell", "shell.NAME(...)", "run any command of the shell: shell.top(), shell.member.label(...)",
+    "Texts and numbers are its arguments, and a table has its flags. With json = true the function returns the " ..
+    "answer. The command talks to this cluster. `shell.` can be left out if the name has no other meaning here.",
+    { "top()", 'restore "kv.backup"', "bench{ seconds = 2 }", 'member.label("n1", "zone=a")',
+      "shell.health{ json = true }.state" } },
   { "sleep", "sleep(SECONDS)", "wait; Ctrl-C ends it", nil, { "sleep(0.5)" } },
   { "json", "json(value)", "return a value as JSON text", nil, { "json(status())" } },
   { "show", "show(value)", "return a value as text, as it is printed here", nil, { "print(show(members()))" } },
   { "help", 'help "transfer"', "explain a function, a command of the app, or a \\command",
-    "Also explains what a script may call, such as expire or cluster.propose, and shows the topics of the guide.",
+    "Also explains what a script may call, such as expire or cluster.propose, the commands of the shell and the " ..
+    "topics of the guide. Other words are searched for.",
     { "help()", 'help "transfer"', 'help "ctx.after"', 'help "\\\\watch"' } },
 }
 
@@ -97,6 +122,11 @@ M.commands = {
   { "watch", "\\watch [SECONDS] EXPR", "repeat an expression until Enter or Ctrl-C", nil,
     { "\\watch 1 members()" } },
 }
+
+-- These are the globals of Lua on a node (src/script/console/console.h).
+M.INSIDE = { "state", "count", "range", "status", "members", "print", "assert", "error", "getmetatable", "ipairs",
+  "load", "next", "pairs", "pcall", "rawequal", "rawget", "rawlen", "rawset", "select", "setmetatable", "tonumber",
+  "tostring", "type", "xpcall", "string", "table", "math", "utf8", "coroutine", "os", "at", "rank", "key", "unkey" }
 
 function M.row(rows, name)
   for _, row in ipairs(rows) do
@@ -159,6 +189,9 @@ function M.overview(app, width, shadowed)
     for _, kind in ipairs { "commands", "queries" } do
       if #app[kind] > 0 then lines[#lines + 1] = entry(kind .. ":", table.concat(app[kind], ", "), width, 12) end
     end
+    for _, module in ipairs(app.workflows and app.workflows.modules or {}) do
+      lines[#lines + 1] = ('help "%s" shows how to list, signal, cancel and retry workflows.'):format(module)
+    end
     lines[#lines + 1] = M.shadowed_note(shadowed, width)
   end
   lines[#lines + 1] = ""
@@ -184,11 +217,23 @@ function M.call(app, name, value)
         if #fields == 0 then return name .. "{}", kind end
         local types, parts = app.types and app.types[name] or {}, {}
         for i, field in ipairs(fields) do
-          parts[i] = ("%s = %s"):format(field, #fields == 1 and value or types[field] or "...")
+          local kind_of_field = types[field] and types[field].type or "..."
+          parts[i] = ("%s = %s"):format(field, #fields == 1 and value or kind_of_field)
         end
         return ("%s{ %s }"):format(name, table.concat(parts, ", ")), kind
       end
     end
+  end
+end
+
+-- Adds a line for each declared argument, and for the fields and items within it.
+local function add_declared(lines, prefix, fields)
+  for _, name in ipairs(printer.sorted_keys(fields)) do
+    local field, path = fields[name], prefix .. name
+    local default = field.default ~= nil and "; default " .. printer.line(field.default) or ""
+    lines[#lines + 1] = ("  %s: %s%s"):format(path, field.text, field.required and "; required" or default)
+    add_declared(lines, path .. ".", field.fields or {})
+    add_declared(lines, path, { ["[]"] = field.items })
   end
 end
 
@@ -199,20 +244,48 @@ local function app_topic(app, name, is_shadowed)
   local lines = { ("%s    a %s of the app"):format(call, kind) }
   local about = app.about and app.about[kind] and app.about[kind][name]
   if about and about ~= "" then lines[#lines + 1] = about end
+  add_declared(lines, "", app.types and app.types[name] or {})
   return table.concat(lines, "\n")
 end
 
--- Returns the reference's entry for something that a script may call, or a topic of the guide.
+local WORKFLOWS = {
+  { "list{}", "list workflows, and the lines at which they wait; takes status, prefix, after and limit" },
+  { 'get{ id = "w1" }', "show a workflow's steps, and its result or traceback" },
+  { "counts{}", "count the workflows of each status" },
+  { 'start{ id = "w1", name = "join" }', "start a workflow; takes input" },
+  { 'signal{ id = "w1", name = "paid" }', "end a flow:wait of that name; takes value" },
+  { 'cancel{ id = "w1" }', "stop a workflow and run its undos; force = true does not wait for its calls" },
+  { 'retry{ id = "w1" }', "wake a parked workflow, or begin a failed or cancelled one again; skip = true " ..
+    "leaves out an undo that fails" },
+}
+
+-- Returns the help for a name under which the app uses moonclave.workflows, or nil for any other name.
+local function workflows_topic(app, name, width)
+  for _, module in ipairs(app and app.workflows and app.workflows.modules or {}) do
+    if module == name then
+      local lines = { name .. "    the app's workflows" }
+      for _, row in ipairs(WORKFLOWS) do lines[#lines + 1] = entry(name .. "." .. row[1], row[2], width, CALLS + 3) end
+      lines[#lines + 1] = "\n" .. wrap(("Tab completes ids. \\watch %s.list{} repeats the list."):format(name), width)
+      return table.concat(lines, "\n")
+    end
+  end
+end
+
+-- Returns a command of the shell, a topic of the guide, the reference's entry for a name, or what a search finds.
 local function from_guide(name, width)
   local guide = require "moonclave.cli.docs.guide"
   local blocks = guide.blocks(name) or guide.entries(name)
-  return blocks and require "moonclave.cli.docs.text".render(blocks, width or 100)
+  return require "moonclave.cli.repl.shell".help(name) or
+    blocks and require "moonclave.cli.docs.text".render(blocks, width or 100) or
+    require "moonclave.cli.shell.help".search(name, width or 100, false, function(found)
+      return ("help %q"):format(found)
+    end)
 end
 
 -- Returns the help for one topic, or nil if there is none. The backslash of a command may be left out.
 function M.topic(name, app, width)
   local row = name:sub(1, 1) ~= "\\" and M.row(M.functions, name)
-  local own = app_topic(app, name, row or _G[name])
+  local own = app_topic(app, name, row or _G[name]) or workflows_topic(app, name, width or 100)
   if own and not row then return own end
   row = row or M.row(M.commands, (name:gsub("^\\", "")))
   if not row then return from_guide(name, width) end
@@ -226,7 +299,8 @@ end
 function M.topics(app)
   local names = {}
   for _, row in ipairs(M.functions) do names[#names + 1] = row[1] end
-  for _, list_of in ipairs { app and app.commands or {}, app and app.queries or {} } do
+  for _, list_of in ipairs { app and app.commands or {}, app and app.queries or {},
+    app and app.workflows and app.workflows.modules or {} } do
     for _, name in ipairs(list_of) do names[#names + 1] = name end
   end
   return names

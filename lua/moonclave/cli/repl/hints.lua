@@ -12,10 +12,16 @@ local ENDS = { exit = true, quit = true, q = true }
 -- name, a call that is meant for the app would succeed without reaching it.
 local TAKES_ANY_VALUE = { json = true, show = true }
 
+-- Returns the value of a global. The environment raises for an unknown name, and would ask the cluster first.
+local function lookup(environment, name)
+  local fallbacks = getmetatable(environment)
+  return rawget(environment, name) or fallbacks and rawget(fallbacks.__index, name)
+end
+
 -- Does this input end the session? Not if the name is a variable or a command of the app.
 function M.ends(environment, text)
   local before, word, call = text:match "^%s*([.:]?)(%a+)%s*([()]*)%s*;?%s*$"
-  return word ~= nil and ENDS[word] and (call == "" or call == "()") and (before ~= "" or environment[word] == nil)
+  return word ~= nil and ENDS[word] and (call == "" or call == "()") and (before ~= "" or not lookup(environment, word))
 end
 
 local function usage(text, ...) error(errors.of { code = "usage", message = text:format(...) }, 0) end
@@ -28,7 +34,8 @@ function M.meant(session, text)
   if asked then return asked == "" and "help()" or ("help(%q)"):format(asked) end
   local name, rest = text:match "^%s*([%a_][%w_]*)%s*(.-)%s*$"
   if not name or session.is_inside then return text end
-  local row, known = help.row(help.functions, name), type(environment[name]) == "function"
+  if rest:find "^%." and session.app_names[name .. rest] then return ("help(%q)"):format(name .. rest) end
+  local row, known = help.row(help.functions, name), type(lookup(environment, name)) == "function"
   local shadowed = session.shadowed[name]
   if shadowed and (not row or TAKES_ANY_VALUE[name]) and rest:find "^%(?%s*{" then
     usage("%s has another meaning here; the app's own is %s.%s{ ... }", name, shadowed, name)
@@ -37,8 +44,9 @@ function M.meant(session, text)
     if row and needs_nothing(row) then return name .. "()" end
     return ("help(%q)"):format(name)
   end
+  if rest == "" and known and session.shell[name] == lookup(environment, name) then return ("help(%q)"):format(name) end
   if not rest:find "^[%w%?]" or reader.compile(text, environment) then return text end
-  local query, arguments = rest:match "^([%a_][%w_]*)%s*(.*)$"
+  local query, arguments = rest:match "^([%a_][%w_.]*)%s*(.*)$"
   if name == "live" and query then
     arguments = arguments:match "^%((.*)%)$" or arguments
     return ("live(%q, %s)"):format(query, arguments == "" and "nil" or arguments)
@@ -50,6 +58,9 @@ function M.meant(session, text)
     local own = help.call(session:app(), name) or name .. "{ ... }"
     if shadowed then own = shadowed .. "." .. own end
     usage("write %s%s", row and row[2] or own, row and shadowed and "; the app's own is " .. own or "")
+  end
+  if session.shell[name] and not session.app_names[name] then
+    usage('write the words of a shell command in quotes, and its flags in a table: help "%s" shows how', name)
   end
   return text
 end

@@ -77,7 +77,8 @@ local function report(err, json)
   end
 end
 
--- Runs the REPL, and returns the exit code. `options` may have `address`, `expressions` (a list), `json` and `yes`.
+-- Runs the REPL, and returns the exit code. `options` may have `address`, `expressions` (a list), `json` and `yes`;
+-- and in a local cluster `nodes` and `reset`, for nodes.lua.
 function M.main(options)
   local interactive = not options.expressions and not options.json and tty.isatty(0) and tty.isatty(1)
   local no_colour = os.getenv "NO_COLOR"
@@ -89,6 +90,7 @@ function M.main(options)
   end
   local session = sessions.new {
     client = made.client, addresses = made.addresses, yes = options.yes, program = arg and arg[0],
+    nodes = options.nodes, can_reset = options.reset,
     print = function(text) io.stdout:write(text, "\n") end,
     style = { format = options.json and "json" or "table", colours = colours, whole = not interactive },
   }

@@ -17,6 +17,8 @@ local hints = require "moonclave.cli.repl.hints"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 local reader = require "moonclave.cli.repl.reader"
+local shell = require "moonclave.cli.repl.shell"
+local state = require "moonclave.cli.repl.state"
 
 local session = setmetatable({}, { __index = cluster })
 session.__index = session
@@ -39,13 +41,42 @@ local function new_environment()
     env[name] = _G[name]
   end
   env._G = env
-  -- An app's own `rank` or `count` replaces these.
-  return setmetatable(env, { __index = require("moonclave.fsm").ranges })
+  return env
+end
+
+local LOCAL_ONLY = { kill = true, start = true, pause = true, partition = true, heal = true }
+
+-- Returns what to say about an unknown global. `known` is the list of those that exist.
+local function advice(name, known)
+  if LOCAL_ONLY[name] then return "only the prompt of `moonclave cluster` and `moonclave dev` has it" end
+  if name == "expires" then return "`export` shows expiry times, and a query of the app can return them" end
+  local meant, swapped = program.nearest(name, known), {}
+  for i = 1, #name - 1 do swapped[name:sub(1, i - 1) .. name:sub(i, i + 1):reverse() .. name:sub(i + 2)] = true end
+  for _, other in ipairs(known) do meant = swapped[other] and other or meant end -- stauts is status, not start
+  return meant and ("did you mean %s?"):format(meant) or ('assign it first, or write "%s" if it is a text'):format(name)
+end
+
+-- Gives the environment its `fallbacks`, which are the globals that the app's own names replace. Reading a global that
+-- was never assigned is an error from now on.
+local function close_environment(self, fallbacks)
+  local env, assigned = self.environment, {}
+  setmetatable(fallbacks, { __index = function(_, name)
+    if assigned[name] or type(name) ~= "string" then return nil end
+    self:ask_app { timeout = 1.0 } -- a deploy may just have added the name
+    if rawget(env, name) then return rawget(env, name) end
+    local known = names.of(env)
+    for other in pairs(fallbacks) do known[#known + 1] = other end
+    error(("there is no name %s: %s"):format(name, advice(name, known)), 2)
+  end })
+  setmetatable(env, { __index = fallbacks, __newindex = function(_, name, value)
+    assigned[name] = true
+    rawset(env, name, value)
+  end })
 end
 
 -- `options` has `client`, `addresses`, `program` (the program's name, for messages that show a shell command),
--- `print(text)`, `ask(question)` (returns a boolean, or nil if there is no terminal), `yes` (do not ask), and `style`
--- (as for printer.show).
+-- `print(text)`, `ask(question)` (returns a boolean, or nil if there is no terminal), `yes` (do not ask), `style`
+-- (as for printer.show), and in a local cluster `nodes` and `can_reset` (nodes.lua).
 function session.new(options)
   local self = setmetatable({
     client = options.client, addresses = options.addresses, style = options.style or {}, print_line = options.print,
@@ -63,14 +94,23 @@ function session.new(options)
     self:print(table.concat(parts, "\t"))
   end
   functions.install(self, env)
-  env.command, env.query = {}, {}
+  state.install(self, env)
+  if options.nodes then require "moonclave.cli.repl.nodes".install(self, env, options.nodes, options.can_reset) end
+  local fallbacks
+  self.shell, fallbacks = shell.functions(self)
+  for name, f in pairs(state.ranges) do fallbacks[name] = f end
+  env.shell, env.command, env.query = self.shell, {}, {}
   self.reserved = {} -- the globals of Lua and of the prompt, which the app's names do not replace
   for name, value in pairs(env) do self.reserved[name] = value end
+  close_environment(self, fallbacks)
   return self
 end
 
 function session:print(text) self.print_line(text) end
 function session.wait_text() end
+
+-- Says how a table is shown to people. `hint` has `columns`, and may have `rows(value)`, `note` and `remarks`; or it
+-- has `text(value, style)`.
 function session:hint(value, hint) self.table_styles[value] = hint end
 
 -- ---- the cluster ----
@@ -88,6 +128,7 @@ function session:command(name, arguments, options)
   local given = { key = self.tag .. self.commands_sent }
   for key, value in pairs(options or {}) do given[key] = value end
   local result, err
+  arguments = state.plain(arguments)
   if self.target then
     result, err = self.client:call("command/" .. name, { arguments or {}, given },
       { node = self.target, again = true, timeout = given.timeout })
@@ -101,7 +142,7 @@ end
 function session:query(name, arguments, options)
   local given = { node = self.target }
   for key, value in pairs(options or {}) do given[key] = value end
-  local result, err = self.client:query(name, arguments, given)
+  local result, err = self.client:query(name, state.plain(arguments), given)
   if err then raise(err) end
   return result
 end
@@ -172,7 +213,10 @@ function session:inside(text)
   end
   local result, err = self.client:call("console/eval", { text }, { address = self.socket, timeout = INSIDE_S })
   if err and err.code == "script_error" and err.rejected == nil then -- the error is raised as if it had happened here
-    local message = tostring(err.message)
+    local message = tostring(err.message):gsub("there is no name ([%w_]+)$", function(name)
+      local meant = not rawget(self.environment, name) and advice(name, help.INSIDE)
+      return ("there is no name %s: %s"):format(name, meant or "the prompt has it, but Lua on a node does not")
+    end)
     error(self.is_inside and message:gsub("^input:", ("input %d:"):format(self.inputs)) or message, 0)
   end
   if err then raise(err) end
@@ -187,9 +231,9 @@ end
 
 local function remember(self, value)
   self.count = self.count + 1
-  self.environment["_" .. self.count] = value
-  self.environment._ = value
-  self.environment["_" .. (self.count - RESULTS_KEPT)] = nil
+  rawset(self.environment, "_" .. self.count, value)
+  rawset(self.environment, "_", value)
+  rawset(self.environment, "_" .. (self.count - RESULTS_KEPT), nil)
 end
 
 -- Adds the input and the line in which an error happened, for errors that do not say so.
@@ -239,13 +283,15 @@ function session:render(value, style)
   local used = setmetatable(style or {}, { __index = self.style })
   if used.format ~= "json" and used.format ~= "lua" and type(value) == "table" then
     local hint = self.table_styles[value]
+    if hint and hint.text then return hint.text(value, used) end
     if hint then
       local text = printer.columns(hint.rows and hint.rows(value) or value,
         { columns = hint.columns, colours = used.colours, width = used.width })
       if text then return framed(text, hint, used.width or math.huge) end
     end
   end
-  return printer.show(value, used)
+  if used.whole or used.format == "json" then return printer.show(state.plain(value), used) end
+  return state.render(value, used) or printer.show(value, used)
 end
 
 -- Returns the text of a problem, and the input and the line in which it happened.
@@ -266,9 +312,6 @@ end
 -- Returns a problem's text for people, and the line of this input or an earlier one in which it happened.
 function session:explain(problem)
   local message, input, number = locate(problem)
-  local name = message:match "attempt to call a nil value %(global '([%w_]+)'%)"
-  local meant = name and program.nearest(name, names.of(self.environment))
-  if meant then message = message .. ": did you mean " .. meant .. "?" end
   local source = self.sources[input]
   local line = source and number and reader.line(source, number)
   if not line then return message end

@@ -9,7 +9,9 @@ local history = require "moonclave.cli.repl.history"
 local hints = require "moonclave.cli.repl.hints"
 local printer = require "moonclave.cli.printer"
 local reader = require "moonclave.cli.repl.reader"
+local state = require "moonclave.cli.repl.state"
 local tty = require "moonclave.tty"
+local workflows = require "moonclave.cli.repl.workflows"
 
 local M = {}
 
@@ -164,14 +166,9 @@ end
 
 -- ---- the editor ----
 
--- These are the globals of Lua on a node (src/script/console/console.h).
-local INSIDE = { "state", "count", "range", "status", "members", "print", "assert", "error", "getmetatable", "ipairs",
-  "load", "next", "pairs", "pcall", "rawequal", "rawget", "rawlen", "rawset", "select", "setmetatable", "tonumber",
-  "tostring", "type", "xpcall", "string", "table", "math", "utf8", "coroutine", "os", "at", "rank", "key", "unkey" }
-
 local function inside_context(session)
   local environment = {}
-  for _, name in ipairs(INSIDE) do environment[name] = _G[name] or function() end end
+  for _, name in ipairs(help.INSIDE) do environment[name] = _G[name] or function() end end
   environment.state, environment.os = {}, { time = os.time, clock = os.clock, date = os.date, difftime = os.difftime }
   return {
     environment = environment, arguments = {}, takes_table = {}, commands = commands.names, width = session.style.width,
@@ -203,6 +200,12 @@ local function context_of(console)
   return {
     environment = session.environment, arguments = arguments, takes_table = takes_table, commands = commands.names,
     width = session.style.width, topics = function() return help.topics(app) end,
+    keys_of = function(path, prefix) return state.names_at(session, path, prefix) end,
+    values_of = function(name, argument, prefix)
+      local declared = app and app.types and app.types[name] and app.types[name][argument]
+      if declared and declared.type == "string" and declared.one_of then return declared.one_of end
+      return declared and argument == "id" and workflows.ids(session, app, name, prefix, IDS_S)
+    end,
     ids = function()
       local members, ids = session.client:members { timeout = IDS_S } or console.follower.members, {}
       for i, member in ipairs(members) do ids[i] = member.id end
@@ -216,6 +219,7 @@ local function open_editor(console)
     prompt = function() return prompt(console) end,
     finished = function(text) return reader.finished(text) end,
     complete = function(text, cursor) return completer.complete(context_of(console), text, cursor) end,
+    news = console.session.news,
     idle = function()
       local seconds = console.follower:tick()
       return seconds, console.follower:descriptor()

@@ -10,7 +10,8 @@
 --   needs               how many arguments are required
 --   flags               a list of flags, as flags.lua describes them
 --   settings            true if each setting of a node is a flag as well
---   connects            true if the command talks to a cluster; it then has --addr, --json and --timeout, too
+--   connects            true if the command talks to a cluster; it then has --addr, --json and --timeout, too. A
+--                       function(options) says whether it does this time
 --   check(options)      runs before connecting, and raises if the options are wrong. If it returns an answer, `run` is
 --                       not called
 --   unreachable(err)    runs instead of `run` if no node answers
@@ -32,11 +33,11 @@ local SECTIONS = {
   { heading = "Write and test an app", "new", "dev", "cluster", "repl", "check", "sim" },
   { heading = "Run a cluster", "start", "deploy", "member", "config", "secret", "token" },
   { heading = "Watch a cluster", "status", "top", "health", "events", "monitor", "bench" },
-  { heading = "Back up and repair", "backup", "restore", "snapshot", "inspect", "repair" },
+  { heading = "Back up and repair", "backup", "restore", "export", "import", "inspect", "repair" },
 }
 
 -- `moonclave help` mentions these in a sentence below its sections.
-M.UNLISTED = { heading = "About the program", "help", "version", "env" }
+M.UNLISTED = { heading = "Other commands", "help", "version", "env", "snapshot", "sql" }
 
 -- People also try the prompt's names in a shell. These two differ from the names of their subcommands.
 local PROMPT_NAMES = { members = "member list", voters = "member set-voters" }

@@ -8,6 +8,7 @@ local M = {}
 
 local WIDTH = 120
 local FLAG_COLUMN = 28 -- the description of a flag begins in this column
+local FOUND_MAX = 10
 
 M.EXIT_CODES = {
   { 0, "done" },
@@ -32,6 +33,21 @@ function M.topics(width)
     lines[i + 1] = text.entry(("  %-14s"):format(names[i]), topic.summary, width)
   end
   return table.concat(lines, "\n")
+end
+
+-- Searches the guide and the help of the commands. Returns the best section and a list of all that was found, or nil.
+-- how(name) returns what a user types to see a section or a command.
+function M.search(words, width, colours, how)
+  local found, lines, names = guide.search(words), {}, {}
+  if found[1] then
+    lines = { text.render(found[1].blocks, width, colours), "\nThis section, and others with the same words:" }
+  end
+  for i = 1, math.min(#found, FOUND_MAX) do lines[#lines + 1] = "  " .. how(found[i].section) end
+  for _, name in ipairs(commands.names()) do
+    if #names < FOUND_MAX and guide.has_words(M.command(name), words) then names[#names + 1] = "  " .. how(name) end
+  end
+  if names[1] then lines[#lines + 1] = (lines[1] and "\n" or "") .. "Commands whose help has these words:" end
+  return lines[1] and table.concat(table.move(names, 1, #names, #lines + 1, lines), "\n")
 end
 
 local function add_commands(lines, heading, names, prefix)
@@ -59,7 +75,8 @@ function M.overview()
   lines[#lines + 1] = ([[
 
 `%s help COMMAND` explains a command, `help settings` lists the settings of a node, and
-`help guide` describes the guide. `version` prints the version, and `env` sets up Lua's paths.
+`help guide` describes the guide. `version` prints the version, `env` sets up Lua's paths,
+`snapshot` takes a snapshot before the node would, and `sql` runs a SELECT on the app's tables.
 
 Topics of the guide, for `help TOPIC`:]]):format(arg[0])
   lines[#lines + 1] = text.entry("  ", table.concat(M.topic_names(), " "), 100)

@@ -59,6 +59,7 @@ local function asks_for_help(words)
 end
 
 local function connect(command, options)
+  if type(command.connects) == "function" and not command.connects(options) then return nil end
   return command.connects and require "moonclave.cli.shell.terminal".connect(options) or nil
 end
 

@@ -24,7 +24,8 @@ local is_common = one_of [[election_timeout_ms heartbeat_ms request_timeout_ms l
 
 local is_internal = one_of [[append_bytes_max append_window uncommitted_bytes_max log_cache_bytes_max
   snapshot_idle_entries snapshot_chunk_bytes snapshot_window trailing_entries disk_retry_ms events_max
-  waiting_requests_max frame_bytes_max http_head_bytes_max api_files_max block_bytes_max session_window]]
+  waiting_requests_max frame_bytes_max http_head_bytes_max api_files_max block_bytes_max session_window
+  user_streams_max user_stream_ms]]
 
 -- Returns the sections in the order of the help. Each has a `heading`, and rows in the form of flags (flags.lua).
 function M.sections()

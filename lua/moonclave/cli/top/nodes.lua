@@ -8,10 +8,12 @@ local ANSWER_S = 0.7
 local TIMEOUTS_MAX, RETRY_EVERY = 3, 5 -- after 3 timeouts a node is asked only every 5th time: each costs ANSWER_S
 local EVENTS = 16
 
--- Returns { nodes, selected, leader, term, elections, events, message }. A node has `id`, `member` (its row in the
--- leader's list) and, if it answers, `status` and `seconds` (its response time).
+-- Returns { nodes, selected, leader, term, elections, events, message, calls, tables }. A node has `id`, `member` (its
+-- row in the leader's list) and, if it answers, `status` and `seconds` (its response time). `calls` and `tables` are as
+-- in app/stats, for the whole cluster and the largest first. A call also has its `rate` and the share of time `busy`.
 function M.new(cluster)
-  return setmetatable({ cluster = cluster, nodes = {}, selected = 1, elections = 0, events = {} }, M)
+  return setmetatable({ cluster = cluster, nodes = {}, selected = 1, elections = 0, events = {}, calls = {},
+    tables = {} }, M)
 end
 
 local function event(self, text, ...)
@@ -69,6 +71,50 @@ local function ask_nodes(self)
   end
 end
 
+-- Adds one node's row to the cluster's. Every node runs every command, but only one serves a query or a route.
+local function merge_call(all, row)
+  for _, field in ipairs { "calls", "errors", "refusals", "time_us", "longest_us", "rate", "busy" } do
+    local overlaps = row.kind == "command" or field == "longest_us"
+    all[field] = overlaps and math.max(all[field] or 0, row[field]) or (all[field] or 0) + row[field]
+  end
+end
+
+local function take_stats(self, node, stats, by_name)
+  local before, now = node.calls or {}, channel.clock()
+  node.calls = {}
+  for _, row in ipairs(stats.calls) do
+    local key = row.kind .. " " .. row.name
+    local last = before[key] and before[key].calls <= row.calls and before[key]
+    node.calls[key], row.at = row, now
+    row.rate = last and (row.calls - last.calls) / (now - last.at) or 0
+    row.busy = last and math.max(row.time_us - last.time_us, 0) / 1e6 / (now - last.at) or 0
+    if row.calls > 0 then
+      if not by_name[key] then
+        by_name[key] = { kind = row.kind, name = row.name }
+        table.insert(self.calls, by_name[key])
+      end
+      merge_call(by_name[key], row)
+    end
+  end
+  if node.id == self.leader or not self.tables[1] then self.tables = stats.tables end
+end
+
+local function ask_app(self)
+  local nodes, addresses, by_name = {}, {}, {}
+  for _, node in ipairs(self.nodes) do
+    if node.status then nodes[#nodes + 1], addresses[#addresses + 1] = node, node.member.address end
+  end
+  self.calls, self.tables = {}, {}
+  for i, answer in ipairs(self.cluster.client:ask_each(addresses, "app/stats", ANSWER_S)) do
+    if answer.result then take_stats(self, nodes[i], answer.result, by_name) end
+  end
+  table.sort(self.calls, function(a, b)
+    if a.busy ~= b.busy then return a.busy > b.busy end
+    return a.time_us > b.time_us
+  end)
+  table.sort(self.tables, function(a, b) return a.bytes > b.bytes end)
+end
+
 -- Notices elections. Returns the highest term, or nil if no node answers.
 local function notice_leader(self)
   local leader, term
@@ -95,6 +141,7 @@ function M:ask()
   if members and members[1] then take_members(self, members) end
   ask_nodes(self)
   if not notice_leader(self) then self.message = "no member answers" end
+  ask_app(self)
 end
 
 return M

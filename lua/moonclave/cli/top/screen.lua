@@ -6,6 +6,7 @@ local KEYS = " arrows choose   t transfer   p promote   d demote   a add   x rem
 local KEYS_SHORT = " q quit  t transfer  p promote  d demote  a add  x remove"
 local BAR_MIN, BAR_MAX = 8, 127
 local ENTRIES_MIN = 100 -- a whole bar stands for at least this many entries
+local EVENT_ROWS = 5 -- the app leaves so many rows to the events
 local ESCAPE_S = 0.03     -- how long to wait for the rest of a key that sends several bytes
 
 local screen = {}
@@ -14,6 +15,7 @@ screen.__index = screen
 -- Switches the terminal to a full screen. Returns nil if standard input and output are not a terminal.
 function screen.open()
   if not tty.raw(true) then return nil end
+  io.stdout:setvbuf("full", 1 << 16) -- A frame that is written line by line flickers.
   io.stdout:write "\27[?1049h\27[?25l"
   return setmetatable({ typed = "", colours = (os.getenv "NO_COLOR" or "") == "" }, screen)
 end
@@ -48,6 +50,11 @@ local function bytes(value)
   local units, unit = { "B", "kB", "MB", "GB", "TB" }, 1
   while value >= 1000 and unit < #units do value, unit = value / 1000, unit + 1 end
   return (unit > 1 and value < 10 and "%.1f %s" or "%.0f %s"):format(value, units[unit])
+end
+
+local function duration(us)
+  if us < 1000 then return ("%.0f us"):format(us) end
+  return us < 1e6 and ("%.1f ms"):format(us / 1e3) or ("%.1f s"):format(us / 1e6)
 end
 
 -- ---- the picture ----
@@ -130,9 +137,26 @@ local function draw_chosen(self, node)
     view.duration(status.uptime_ms))
 end
 
-local function draw_events(self, top)
-  local message = {}
-  for text in (top.message or ""):gmatch "[^\n]+" do message[#message + 1] = text end
+-- Draws the largest tables, and as many of the busiest commands, queries and routes as leave `spared` rows free.
+local function draw_app(self, top, spared)
+  local space, sizes = self.limit - #self.lines - spared - 2, {}
+  if space < 1 then return end
+  for i, one in ipairs(top.tables) do sizes[i] = one.name .. " " .. bytes(one.bytes) end
+  line(self, "0", "%s", sizes[1] and "  tables: " .. table.concat(sizes, "   ") or "")
+  if not top.calls[1] then return end
+  local width = math.max(math.min(self.columns - 57, 60), 12)
+  local row = ("%%-%d.%ds %%6s %%7s %%6s %%7s %%8s %%8s %%5s"):format(width + 3, width + 3)
+  line(self, "0", "")
+  line(self, "4", row, "command, query or route", "calls", "calls/s", "errors", "refused", "mean", "longest", "busy")
+  for i = 1, math.min(#top.calls, space - 1) do
+    local call = top.calls[i]
+    line(self, call.errors > 0 and "33" or "0", row, call.name, amount(call.calls), amount(call.rate),
+      amount(call.errors), amount(call.refusals), duration(call.time_us / call.calls), duration(call.longest_us),
+      ("%.0f%%"):format(call.busy * 100))
+  end
+end
+
+local function draw_events(self, top, message)
   local space = math.max(self.rows - #self.lines - 4 - #message, 0)
   line(self, "0", "")
   if space > 0 and top.events[1] then line(self, "4", "what happened") end
@@ -147,7 +171,10 @@ function screen:draw(top, question)
   draw_head(self, top)
   draw_nodes(self, top)
   if top.nodes[top.selected] then draw_chosen(self, top.nodes[top.selected]) end
-  draw_events(self, top)
+  local message = {}
+  for text in (top.message or ""):gmatch "[^\n]+" do message[#message + 1] = text end
+  draw_app(self, top, EVENT_ROWS + #message)
+  draw_events(self, top, message)
   while #self.lines < self.limit do line(self, "0", "") end
   self.limit = self.rows
   line(self, question and "1" or "7", "%s", question or self.columns > #KEYS + 1 and KEYS or KEYS_SHORT)

@@ -20,6 +20,9 @@ export async function open([kind, name], signal) {
   if (chosen) $("call").querySelector("input, select, button").focus();
 }
 
+// Fills a field of a command's form, for the next visit.
+export const suggest = (name, field, text) => typed.set(`/v1/command/${encodeURIComponent(name)} ${field}`, text);
+
 function report(outcome, value) {
   const text = JSON.stringify(value, null, 2) ?? "";
   show($("outcome"), outcome);
@@ -32,10 +35,15 @@ function fail(error) {
 }
 
 // The input has no `name`: an argument's name would hide the form's property of that name.
-function field(name, type) {
-  const input = type === "boolean" ? h("select", {}, ["", "true", "false"].map(word => h("option", {}, word)))
-    : h("input", { autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
-  const hint = type === "table" ? "table, as JSON" : typeof type === "string" && type !== "any" ? type : "JSON or text";
+function field(name, { type, text, required, one_of, default: initial } = {}) {
+  const choices = type === "boolean" ? [true, false] : one_of;
+  const shown = initial === undefined ? "" : typeof initial === "string" ? initial : JSON.stringify(initial);
+  const input = choices
+    ? h("select", {}, h("option", { value: "" }, shown && `(${shown})`),
+      choices.map(choice => h("option", { value: String(choice) }, String(choice))))
+    : h("input", { placeholder: shown, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
+  const hint = [!type || type === "any" ? "JSON or text" : choices ? type : text.replace(/^an? /, ""),
+    (type === "table" || type === "list") && "as JSON", required && "required"].filter(Boolean).join(", ");
   function read() {
     try { return type === "string" ? input.value : parse(input.value) } catch { return input.value }
   }

@@ -4,9 +4,12 @@ import { ask, holder, role, sleep, token } from "./http.js";
 import * as app from "./app.js";
 import * as events from "./events.js";
 import * as overview from "./overview.js";
+import * as sql from "./sql.js";
 import * as state from "./state.js";
+import * as stats from "./stats.js";
+import * as workflows from "./workflows.js";
 
-const SECTIONS = { overview, state, app, events };
+const SECTIONS = { overview, state, sql, app, workflows, events };
 let status, heardAt, visit;
 
 // The address is #/SECTION/PART/...; each section has open(parts, signal), and the signal says when it is left.
@@ -23,7 +26,8 @@ function route() {
 }
 
 async function refresh() {
-  const [now, views] = await Promise.all(["/v1/status", "/v1/overview"].map(at => ask(at, undefined, { ms: 4000 })));
+  const [now, views, figures] = await Promise.all(["/v1/status", "/v1/overview", "/v1/app/stats"]
+    .map(at => ask(at, undefined, { ms: 4000 })));
   const before = status;
   status = now;
   heardAt = Date.now();
@@ -33,6 +37,7 @@ async function refresh() {
     ...token && { Token: `${holder} (${role})` },
   }));
   overview.update(now, views);
+  stats.update(figures, now);
   if (!before) events.listen();
   if (!before || before.app.hash !== now.app.hash) route();
 }

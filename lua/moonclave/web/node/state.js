@@ -14,7 +14,8 @@ function row(item) {
   return h("tr", {}, h("td", {}, isTable ? h("a", { href }, named(item.key)) : named(item.key)),
     h("td", {}, !text ? h("span.soft", {}, `table with ${counted(item.count, "key")}`)
       : text.length <= FOLDED ? coloured(text) : h("details", {}, h("summary", {}, text.slice(0, 60), "…"), text),
-    item.bytes && h("small", {}, `only the start of ${bytes(item.bytes)}`)));
+    item.bytes && h("small", {}, `only the start of ${bytes(item.bytes)}`)),
+    h("td.number", {}, isTable && bytes(item.size)));
 }
 
 function offer(button, trail) {

@@ -5,9 +5,9 @@
  * Repairs: where older releases generate wrong code, it is put in the order that newer ones generate.
  *
  * Guards: two instructions go before every assignment to an upvalue or into a table. The first loads the table, or the
- * number of the upvalue, into an extra register. The second, MMBINI, calls the metamethod __mode of numbers with it
- * (events.c). No source text can cause that call, and it needs no constant or upvalue, of which a function has few.
- * An assignment into a table then goes to the value that the call has returned (metatables.c).
+ * numbers of the upvalue and of the value's register, into an extra register. The second, MMBINI, calls the metamethod
+ * __mode of numbers with it (events.c). No source text can cause that call, and it needs no constant or upvalue, of
+ * which a function has few. An assignment into a table then goes to the call's result (metatables.c).
  *
  * Length: a call of the same kind goes before every `#`, because Lua's length of a table with holes differs between
  * nodes. If the call returns a length, the instruction is skipped.
@@ -48,6 +48,7 @@ enum {
     LOADNIL = 8,
     GETUPVAL = 9,
     SETUPVAL = 10,
+    GETTABUP = 11,
     GETTABLE = 12,
     GETFIELD = 14,
     SETTABUP = 15,
@@ -79,6 +80,7 @@ enum {
     SETLIST = 78,
     CLOSURE = 79,
     VARARG = 80,
+    VARARGPREP = 81,
     EXTRAARG = 82,
 };
 
@@ -114,11 +116,13 @@ struct instruction {
 struct function {
     struct slice head, constants, upvalues; /* These are copied unchanged. An upvalue has three bytes. */
     struct buffer inner;                    /* The number of nested functions, and their rewritten dumps. */
-    struct buffer captures;                 /* A byte for each nested function: the number of its upvalues. */
-    const uint8_t *locals, *end;            /* The debug information about its variables. */
-    struct instruction *code;               /* count + 1 elements */
+    struct buffer texts;         /* A slice for each constant, which is empty unless the constant is a string. */
+    struct buffer captures;      /* A byte for each nested function: the number of its upvalues. */
+    const uint8_t *locals, *end; /* The debug information about its variables. */
+    struct instruction *code;    /* count + 1 elements */
     int count, line, registers;
     int last;             /* The RETURN that ends its source. Only trampolines follow. */
+    int require;          /* The number of its upvalue of that name, from 1, or 0. */
     bool is_nil[256];     /* Which of the first constants are nil. */
     bool is_number[256];  /* Which of them are numbers. */
     bool has_long_string; /* A constant is a long string, which is compared by its bytes. */
@@ -126,8 +130,10 @@ struct function {
 
 struct pass {
     const uint8_t *at;
+    struct buffer *required; /* may be null */
     bool lua51;
-    int too_long; /* The line of a loop that is too long for its jump after rewriting, or 0. */
+    struct buffer *lines; /* If not null, this gets the rows of bytecode_lines. */
+    int too_long;         /* The line of a loop that is too long for its jump after rewriting, or 0. */
 };
 
 static int op_of(struct instruction i)
@@ -188,7 +194,9 @@ static void read_constants(const uint8_t **at, struct function *f)
         if (tag == LUA_TSTRING + 16) f->has_long_string = true;
         if (tag == LUA_TNIL && i < (int)sizeof f->is_nil) f->is_nil[i] = true;
         if (tag % 16 == LUA_TNUMBER && i < (int)sizeof f->is_number) f->is_number[i] = true;
-        if (tag % 16 == LUA_TSTRING) read_string(at);
+        size_t size = tag % 16 == LUA_TSTRING ? (size_t)read_number(at) - 1 : 0;
+        buffer_append(&f->texts, &(struct slice){*at, size}, sizeof(struct slice));
+        *at += size;
         if (tag % 16 == LUA_TNUMBER) *at += tag == LUA_TNUMBER ? sizeof(lua_Integer) : sizeof(lua_Number);
     }
     f->constants = slice_between(start, *at);
@@ -211,7 +219,9 @@ static void read_debug(const uint8_t **at, struct function *f)
         f->code[read_number(at)].locals--;
     }
     for (int pc = 1; pc < f->count; pc++) f->code[pc].locals += f->code[pc - 1].locals;
-    for (int left = read_number(at); left > 0; left--) read_string(at);
+    for (int i = 1, count = read_number(at); i <= count; i++) {
+        if (slice_equal(read_string(at), slice_text("\x88require"))) f->require = i; /* with its size in front */
+    }
     f->end = *at;
 }
 
@@ -253,6 +263,7 @@ static void function_deinit(struct function *f)
 {
     memory_free(f->code);
     buffer_deinit(&f->inner);
+    buffer_deinit(&f->texts);
     buffer_deinit(&f->captures);
 }
 
@@ -399,7 +410,8 @@ static void write_call(struct buffer *out, uint32_t load, uint32_t into, uint32_
 static uint32_t write_guard(struct buffer *out, struct instruction write, uint32_t spare)
 {
     uint32_t is_upvalue = op_of(write) == SETUPVAL;
-    uint32_t load = is_upvalue ? LOADI | (uint32_t)(LOADI_ZERO + b_of(write) + 1) << 15 : load_target(write);
+    uint32_t operands = (uint32_t)(a_of(write) << 8 | (b_of(write) + 1));
+    uint32_t load = is_upvalue ? LOADI | (LOADI_ZERO + operands) << 15 : load_target(write);
     write_call(out, load, spare, METHOD_MODE, is_upvalue);
     if (is_upvalue) return write.word;
     return (write.word & ~0x7fffu) | spare << 7 | (uint32_t)(op_of(write) == SETTABUP ? SETFIELD : op_of(write));
@@ -632,11 +644,36 @@ static void write_debug(const struct function *f, struct buffer *out)
     buffer_append_slice(out, slice_between(at, f->end));
 }
 
+/* Leaves out instructions that may never be reported as run: Lua skips a jump that follows a test or another jump, has
+ * no hook before VARARGPREP, and ends each function with a RETURN, even after another one. */
+static void write_lines(const struct function *f, struct buffer *out)
+{
+    for (int pc = 0; pc < f->last; pc++) {
+        const int op = op_of(f->code[pc]), row[] = {f->line, f->code[pc].line};
+        if (op != JMP && op != VARARGPREP) buffer_append(out, row, sizeof row);
+    }
+}
+
+/* Finds `require "name"` and `pcall(require, "name")`. */
+static void find_required(const struct function *f, struct buffer *out)
+{
+    const struct slice *texts = (const void *)f->texts.data;
+    for (const struct instruction *now = f->code; now < f->code + f->count; now++) {
+        bool is_global = op_of(*now) == GETTABUP && slice_equal(texts[c_of(*now)], slice_text("require"));
+        if (op_of(now[1]) != LOADK || !(is_global || (op_of(*now) == GETUPVAL && b_of(*now) + 1 == f->require)))
+            continue;
+        buffer_append_slice(out, texts[now[1].word >> 15]);
+        buffer_append_byte(out, 0);
+    }
+}
+
 /* Reads a function, appends its rewritten dump, and returns the number of its upvalues. */
 static uint8_t rewrite_function(struct pass *pass, struct buffer *out)
 {
     struct function f = read_function(pass);
     uint8_t upvalues = (uint8_t)(f.upvalues.size / 3);
+    if (pass->lines) write_lines(&f, pass->lines);
+    if (pass->required && f.line > 0) find_required(&f, pass->required);
     repair(&f);
     add_trampolines(&f);
     find_targets(&f);
@@ -706,7 +743,7 @@ int bytecode_load(lua_State *L, struct slice text, const char *name)
     int status = load(L, text, name, "t");
     if (status != LUA_OK) return status;
     struct buffer changed = {0};
-    if (!rewrite(L, (struct pass){0}, name, &changed)) return LUA_ERRSYNTAX;
+    if (!rewrite(L, (struct pass){.required = budget_of(L)->required}, name, &changed)) return LUA_ERRSYNTAX;
     status = bytecode_undump(L, buffer_slice(&changed), name);
     buffer_deinit(&changed);
     return status;
@@ -718,6 +755,18 @@ bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, stru
     if (status == LUA_OK && rewrite(L, (struct pass){.lua51 = true}, name, out)) return true;
     buffer_append_text(out, luaL_gsub(L, lua_tostring(L, -1), " <eof>", " '<eof>'"));
     return false;
+}
+
+int bytecode_lines(lua_State *L)
+{
+    struct buffer lines = {0}, dump = {0};
+    luaL_argexpected(L, lua_isfunction(L, 1) && !lua_iscfunction(L, 1), 1, "Lua function");
+    lua_settop(L, 1);
+    rewrite(L, (struct pass){.lines = &lines}, "", &dump);
+    lua_pushlstring(L, (const char *)lines.data, lines.size);
+    buffer_deinit(&lines);
+    buffer_deinit(&dump);
+    return 1;
 }
 
 /* Stops the dump after the head of its first function. */

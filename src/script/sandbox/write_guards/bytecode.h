@@ -6,13 +6,17 @@
 
 #include <lua.h>
 
-/* Works like luaL_loadbufferx for text, in a VM that has a budget. The code needs write_guards_open to run. */
+/* Works like luaL_loadbufferx for text, in a VM that has a budget. The code needs write_guards_open to run.
+ * Each name that directly follows `require` within a function goes to the budget's `required`, with a final zero. */
 int bytecode_load(lua_State *L, struct slice text, const char *name);
 int bytecode_undump(lua_State *L, struct slice dump, const char *name); /* Loads a dump that is rewritten already. */
 /* Returns the first line where the function on top assigns to an upvalue, or to a field of a plain table in an upvalue,
  * and sets that upvalue's number. Returns 0 if there is no such line. */
 int bytecode_find_write(lua_State *L, int *upvalue);
 int bytecode_registers(lua_State *L); /* Returns the number of registers of the Lua function on top. */
+/* A function for Lua. It takes a chunk that was loaded from text, and returns a string with two ints for each of its
+ * instructions: the line where the instruction's function is defined, and its own line. */
+int bytecode_lines(lua_State *L);
 
 /* Code in Lua 5.1 calls a metamethod of numbers with one of these and a value (lua51_event). Other code uses only
  * EVENT_LENGTH and EVENT_CONCAT (events.c). */

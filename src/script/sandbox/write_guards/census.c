@@ -198,6 +198,8 @@ uint64_t census_bytes(lua_State *L, uint64_t bytes_max, int in_use)
     lua_Debug frame;
     lua_pushnil(L);
     lua_newtable(L);
+    frozen_push_lazy_fields(L);
+    reach(&census);
     for (int level = 0; census.bytes <= bytes_max && lua_getstack(L, level, &frame); level++)
         count_frame(&census, &frame, level == 1 ? in_use : 0);
     while (census.bytes <= bytes_max && census.pending > 0) {

@@ -9,19 +9,32 @@
 #include "script/sandbox/write_guards/bytecode.h"
 #include "script/sandbox/write_guards/census.h"
 
+#include <math.h>
+
+/* Can no script and no census tell the two values on top apart? 1 is not 1.0, and long strings have an identity. */
+static bool are_identical(lua_State *L)
+{
+    return lua_rawequal(L, -1, -2) && lua_topointer(L, -1) == lua_topointer(L, -2) &&
+           lua_isinteger(L, -1) == lua_isinteger(L, -2) &&
+           !signbit(lua_tonumber(L, -1)) == !signbit(lua_tonumber(L, -2));
+}
+
 /* (0, the value that is assigned into): returns the value that must get the assignment.
- * (1, the number of the caller's upvalue that is assigned to): returns nothing. Both raise if the target is frozen. */
+ * (1, the number of the caller's upvalue + 256 * the register that is assigned to it): returns nothing. Raises if the
+ * upvalue is frozen, unless it gets the value that it has. */
 static int guard_event(lua_State *L)
 {
     int type = lua_type(L, 2);
-    if (type == LUA_TTABLE && frozen_check(L, 2)) metatables_push_checker(L, 2);
+    if (type == LUA_TTABLE && frozen_target_of(L, 2) != TARGET_ORDINARY) metatables_push_checker(L, 2);
     if (type != LUA_TNUMBER || lua_tointeger(L, 1) == 0) return 1;
     lua_Debug caller;
-    int upvalue = (int)lua_tointeger(L, 2);
+    int upvalue = (int)lua_tointeger(L, 2) % 256;
     lua_getstack(L, 1, &caller);
     lua_getinfo(L, "f", &caller);
     if (!frozen_has(L, lua_upvalueid(L, 3, upvalue))) return 0;
-    return luaL_error(L, FROZEN_VARIABLE, lua_getupvalue(L, 3, upvalue));
+    const char *name = lua_getupvalue(L, 3, upvalue);
+    bool is_same = lua_getlocal(L, &caller, (int)lua_tointeger(L, 2) / 256 + 1) && are_identical(L);
+    return is_same ? 0 : luaL_error(L, FROZEN_VARIABLE, name);
 }
 
 /* (EVENT_LENGTH, value): returns the length, or nothing where Lua's own `#` must call __len or raise.
@@ -85,5 +98,6 @@ void write_guards_open(lua_State *L)
 
 bool write_guards_is_event(lua_CFunction function)
 {
-    return function == guard_event || function == operator_event || function == charge_event;
+    return function == guard_event || function == operator_event || function == charge_event ||
+           function == metatables_assign;
 }

@@ -2,6 +2,9 @@
  * No state outside the state. When the app has loaded, every table, upvalue and iterator that it can reach goes into
  * one set. The guards of bytecode.c and the library's functions refuse to change a member of that set. The tables stay
  * as they are, so reading costs nothing. What a command makes cannot be stored in them, and ends with the command.
+ *
+ * There is one exception. Many classes install their metamethods when their first object is made. Such a lazy field
+ * lasts until the call ends, so every call on every node finds the class as it was loaded, and installs it again.
  */
 #include "script/sandbox/write_guards/write_guards.h"
 
@@ -9,7 +12,12 @@
 #include "script/sandbox/write_guards/bytecode.h"
 #include "script/values.h"
 
-#define POSITION 3
+#define POSITION   3
+#define LAZY_STEPS 50 /* The price of an assignment to a lazy field. */
+
+/* The record of an assignment to a lazy field is a list. The registry has the latest under the address of lazy_key. */
+enum { LAZY_KEY = 1, LAZY_VALUE, LAZY_OLD_VALUE, LAZY_CLASS, LAZY_PREVIOUS };
+static const char lazy_key;
 
 /* A hash set of addresses with linear probing, which is at most a quarter full. It is a userdata in the registry, whose
  * user value keeps the members alive, so that no address is used again. */
@@ -39,33 +47,38 @@ bool frozen_has(lua_State *L, const void *address)
     return set && set->slots[slot_of_address(set, address)];
 }
 
+void frozen_refuse(lua_State *L)
+{
+    sandbox_raise(L, "this table is outside the state and cannot be changed after loading: " FROZEN_ADVICE
+                     ". If it is a template for the state, store copy(t)");
+}
+
 void frozen_check_raw(lua_State *L, int at)
 {
-    if (lua_istable(L, at) && frozen_has(L, lua_topointer(L, at)))
-        sandbox_raise(L, "this table is outside the state and cannot be changed after loading: " FROZEN_ADVICE
-                         ". If it is a template for the state, store copy(t)");
+    if (lua_istable(L, at) && frozen_has(L, lua_topointer(L, at))) frozen_refuse(L);
 }
 
 /* A frozen table that is empty and has a __newindex is a proxy: the assignment never changes it. */
-bool frozen_check(lua_State *L, int at)
+enum frozen_target frozen_target_of(lua_State *L, int at)
 {
     int top = lua_gettop(L);
-    bool meets_metatable = false;
+    enum frozen_target target = TARGET_ORDINARY;
     for (int i = 0; i <= NEWINDEX_CHAIN_MAX && lua_istable(L, at); i++) {
-        meets_metatable = meets_metatable || metatables_has(L, at);
+        if (target == TARGET_ORDINARY && metatables_has(L, at)) target = TARGET_METATABLE;
+        bool is_frozen = frozen_has(L, lua_topointer(L, at));
         if (luaL_getmetafield(L, at, "__newindex") == LUA_TNIL) {
-            frozen_check_raw(L, at);
+            if (is_frozen) target = TARGET_FROZEN;
             break;
         }
         int next = lua_gettop(L);
         lua_pushnil(L);
-        if (frozen_has(L, lua_topointer(L, at)) && lua_next(L, at)) frozen_check_raw(L, at);
+        if (is_frozen && lua_next(L, at)) target = TARGET_FROZEN;
         lua_copy(L, next, at = top + 1);
         lua_settop(L, at);
         budget_charge(L, 1);
     }
     lua_settop(L, top);
-    return meets_metatable;
+    return target;
 }
 
 lua_Integer frozen_position(lua_State *L)
@@ -74,6 +87,74 @@ lua_Integer frozen_position(lua_State *L)
     lua_Integer position = lua_tointegerx(L, lua_upvalueindex(POSITION), &usable);
     if (!usable) sandbox_raise(L, "this iterator keeps its position outside the state: make it within the command");
     return position;
+}
+
+/* ---- lazy fields ---- */
+
+/* metatables.c explains why __call, __gc and __mode are left out. */
+#define LAZY_METAMETHODS \
+    "__add, __band, __bnot, __bor, __bxor, __close, __concat, __div, __eq, __idiv, __index, __le, __len, __lt, " \
+    "__mod, __mul, __newindex, __pairs, __pow, __shl, __shr, __sub, __tostring, __unm"
+#define LAZY_MARK "__errorToStringPatched" /* TypeScriptToLua's errors note that they have installed __tostring. */
+
+/* Do the key and the value on top only complete a class? That is so for `Class.__index = Class`. It is also so for a
+ * metamethod or the mark, if the table is a class already. Any other field could be data, whose loss must not go
+ * unnoticed. */
+static bool is_lazy_field(lua_State *L, int class)
+{
+    const struct slice key = lua_type(L, -2) == LUA_TSTRING ? value_text(L, -2) : slice_text("");
+    if (slice_equal(key, slice_text("__index")) && lua_rawequal(L, -1, class)) return true;
+    const bool is_true = lua_isboolean(L, -1) && lua_toboolean(L, -1);
+    if (!(is_true || lua_isfunction(L, -1)) || !slice_is_listed(key, is_true ? LAZY_MARK : LAZY_METAMETHODS))
+        return false;
+    lua_pushliteral(L, "__index");
+    const bool is_class = lua_rawget(L, class) == LUA_TFUNCTION || lua_rawequal(L, -1, class);
+    lua_pop(L, 1);
+    return is_class;
+}
+
+void frozen_rawset(lua_State *L, int at)
+{
+    if (!is_lazy_field(L, at)) frozen_refuse(L);
+    const int key = lua_gettop(L) - 1, value = key + 1, old_value = key + 2;
+    budget_charge(L, LAZY_STEPS);
+    lua_pushvalue(L, key);
+    lua_rawget(L, at);
+    if (!lua_rawequal(L, value, old_value)) {
+        const int fields[] = {[LAZY_KEY] = key, [LAZY_VALUE] = value, [LAZY_OLD_VALUE] = old_value, [LAZY_CLASS] = at};
+        lua_createtable(L, LAZY_PREVIOUS, 0);
+        for (int field = LAZY_KEY; field <= LAZY_CLASS; field++) {
+            lua_pushvalue(L, fields[field]);
+            lua_rawseti(L, -2, field);
+        }
+        frozen_push_lazy_fields(L);
+        lua_rawseti(L, -2, LAZY_PREVIOUS);
+        lua_rawsetp(L, LUA_REGISTRYINDEX, &lazy_key);
+        budget_of(L)->has_lazy_fields = true;
+    }
+    lua_pop(L, 1);
+    lua_rawset(L, at);
+}
+
+void frozen_push_lazy_fields(lua_State *L)
+{
+    lua_rawgetp(L, LUA_REGISTRYINDEX, &lazy_key);
+}
+
+/* This runs outside of protected calls. It allocates nothing, because it only stores nil, or at a key that exists. */
+void frozen_end_lazy_fields(lua_State *L)
+{
+    const int record = lua_gettop(L) + 1;
+    for (frozen_push_lazy_fields(L); !lua_isnil(L, record); lua_settop(L, record)) {
+        lua_rawgeti(L, record, LAZY_CLASS);
+        lua_rawgeti(L, record, LAZY_KEY);
+        lua_rawgeti(L, record, LAZY_OLD_VALUE);
+        lua_rawset(L, record + 1);
+        lua_rawgeti(L, record, LAZY_PREVIOUS);
+        lua_replace(L, record);
+    }
+    lua_rawsetp(L, LUA_REGISTRYINDEX, &lazy_key);
+    budget_of(L)->has_lazy_fields = false;
 }
 
 /* ---- freezing ---- */

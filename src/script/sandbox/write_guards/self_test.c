@@ -9,7 +9,7 @@
 #include <string.h>
 
 static const char writers[] = "local n, t = 0, {} return {"
-                              "function() n = 1 end,"                      /* SETUPVAL */
+                              "function() n = n + 1 end,"                  /* SETUPVAL */
                               "function() t.x = 1 end,"                    /* SETTABUP */
                               "function() local u, k = t, t u[k] = 1 end," /* SETTABLE */
                               "function() local u = t u[1] = 1 end,"       /* SETI */

@@ -10,7 +10,9 @@
 
 #define NEWINDEX_CHAIN_MAX 2000 /* Lua follows no longer chain of __newindex. */
 
-#define FROZEN_ADVICE   "a restart would lose the change. Keep the value in `state`, or in a local of the command"
+#define FROZEN_ADVICE \
+    "a restart would lose the change. Keep the value in `state`, or in a local of the command. If a library keeps " \
+    "it, make the library's object in the command, or fill its cache by a call at the top of fsm.lua"
 #define FROZEN_VARIABLE "'%s' is outside the state and cannot be changed after loading: " FROZEN_ADVICE
 
 void write_guards_open(lua_State *L);        /* Gives numbers the metatable that rewritten code needs. */
@@ -23,9 +25,14 @@ void frozen_close(lua_State *L); /* Pops a value, and freezes all that it can re
 bool frozen_is_closed(lua_State *L);
 bool frozen_has(lua_State *L, const void *address); /* Is the table, function or upvalue at this address frozen? */
 void frozen_check_raw(lua_State *L, int at);        /* Raises if the value is a frozen table. */
-/* Raises if an assignment into the value, which follows __newindex, would change a frozen table. Returns true if the
- * assignment may change a metatable. */
-bool frozen_check(lua_State *L, int at);
+void frozen_refuse(lua_State *L);                   /* Raises the error for a frozen table. */
+/* Returns the most guarded kind of table that an assignment into the value may change, as it follows __newindex. */
+enum frozen_target { TARGET_ORDINARY, TARGET_METATABLE, TARGET_FROZEN };
+enum frozen_target frozen_target_of(lua_State *L, int at);
+/* Works like lua_rawset on a frozen table, at an absolute index. Raises unless it sets a lazy field of a class. */
+void frozen_rawset(lua_State *L, int at);
+void frozen_push_lazy_fields(lua_State *L); /* Pushes a table that holds all of them, or nil. */
+void frozen_end_lazy_fields(lua_State *L);  /* Restores the classes. Call it after a call that has_lazy_fields. */
 /* Returns the position of the running iterator, which must be its third upvalue. Raises if the iterator is frozen. */
 lua_Integer frozen_position(lua_State *L);
 

@@ -1,5 +1,7 @@
 local channel = require "moonclave.channel"
+local core = require "moonclave.simcore"
 local fail = require "moonclave.cli.cluster".fail
+local files = require "moonclave.cli.archive.files"
 local folders = require "moonclave.folders"
 local fsm = require "moonclave.fsm"
 local printer = require "moonclave.cli.printer"
@@ -13,12 +15,21 @@ local function time_of(ms) return os.date("!%Y-%m-%d %H:%M:%S", ms // 1000) .. (
 local function open_app(payload)
   local bytes = type(payload) == "table" and payload.bundle
   if type(bytes) ~= "string" or fsm.verify(bytes) ~= "ok" then return nil end
-  local files, hash = fsm.files(bytes)
-  return { hash = ("%016x"):format(hash), files = files }
+  local sources, hash = fsm.files(bytes)
+  return { hash = ("%016x"):format(hash), files = sources }
+end
+
+-- Gives the entry of an import the form of other commands, with its writes as the arguments (src/base/types/import.h).
+local function open_import(entry)
+  local bytes = entry.type == "command" and type(entry.payload) == "table" and entry.payload["$import"]
+  if not bytes then return end
+  local fine, writes = pcall(core.unpack, bytes)
+  entry.payload = { command = "$import", arguments = fine and writes or bytes }
 end
 
 local function json_of(entry)
   if entry.damaged then return printer.json(entry) end
+  open_import(entry)
   local app = open_app(entry.payload)
   if app then entry.payload.bundle = app end
   entry.payload = entry.payload == nil and channel.null or entry.payload
@@ -28,9 +39,9 @@ local function json_of(entry)
 end
 
 local function text_of_app(app)
-  local files = printer.sorted_keys(app.files)
-  for i, path in ipairs(files) do files[i] = ("%s (%d bytes)"):format(path, #app.files[path]) end
-  return ("app %s { %s }"):format(app.hash, table.concat(files, ", "))
+  local paths = printer.sorted_keys(app.files)
+  for i, path in ipairs(paths) do paths[i] = ("%s (%d bytes)"):format(path, #app.files[path]) end
+  return ("app %s { %s }"):format(app.hash, table.concat(paths, ", "))
 end
 
 local function text_of_servers(entry)
@@ -45,12 +56,14 @@ local function text_of_servers(entry)
 end
 
 local function text_of_payload(entry, all)
+  open_import(entry)
   local payload = entry.payload
   if payload == nil then return "" end
   if entry.raw then return ("(%d bytes that are not a value)"):format(#payload) end
   if entry.servers then return text_of_servers(entry) end
   if entry.type == "command" and payload.command then
     return payload.command .. " " .. printer.line(payload.arguments, all)
+      .. (payload.user and " as " .. printer.line(payload.user, all) or "")
   end
   if type(payload) ~= "table" or #payload > 0 then return printer.line(payload, all) end
   local app, parts = open_app(payload), printer.sorted_keys(payload)
@@ -79,6 +92,7 @@ end
 local function print_head(about)
   local owner, log, snapshot = "a node whose identity is damaged", "the log is empty", ""
   if about.id then owner = ("node %s, cluster %s"):format(about.id, about.cluster) end
+  if about.is_archive then owner = ("archive of cluster %s"):format(about.cluster or "unknown") end
   if about.last_entry then log = ("entries %d to %d"):format(about.first_entry, about.last_entry) end
   if about.snapshot then snapshot = ("; snapshot at %d, term %d"):format(about.snapshot.index, about.snapshot.term) end
   io.write("-- ", owner, ": ", log, snapshot, "\n")
@@ -92,15 +106,17 @@ local function line_of(entry, width, all)
 end
 
 return {
-  summary = "print the log of a stopped node",
+  summary = "print the log of a stopped node, or of an archive",
   usage = "DATA [--last N] [--type command] [--term T] [--grep TEXT] [flags]",
   help = [[
 Prints one line for each log entry of a stopped node: index, term, the leader's clock (UTC), type, and
 content. DATA is the node's data folder; nothing in it is changed. Entries that a snapshot covers may be
-gone. The folder of one node does not tell whether its newest entries are committed.
+gone. The folder of one node does not tell whether its newest entries are committed. DATA may also be
+an archive of `moonclave backup --follow`, which has only committed entries.
 
   moonclave inspect log data/n1 --last 20
   moonclave inspect log data/n1 --type command --grep '"greeting"' --json
+  moonclave inspect log /mnt/archive/kv --grep delete --last 5
 ]],
   arguments = { "DATA" }, needs = 1,
   flags = {
@@ -113,8 +129,9 @@ gone. The folder of one node does not tell whether its newest entries are commit
     { "grep", "entries that contain this text, as --all prints them", value = "TEXT" },
     { "all", "print long values in full at a terminal, too" },
     { "json", "one JSON object a line" },
+    files.VIA,
   },
-  line_of = line_of, -- replay.lua uses it, too
+  line_of = line_of, open_import = open_import, -- replay.lua uses them, too
   run = function(options)
     if options.last and options.first < math.maxinteger then
       fail("usage", "--first and --last cannot be combined: --from and --to give a range")
@@ -122,7 +139,8 @@ gone. The folder of one node does not tell whether its newest entries are commit
     if options.type and not (", " .. TYPES .. ", "):find(", " .. options.type .. ", ", 1, true) then
       fail("usage", "--type %s: the types are %s", options.type:sub(1, 40), TYPES)
     end
-    local folder <close> = folders.open(options[1])
+    local is_archive = options.via or files.is_archive(options[1])
+    local folder <close> = is_archive and files.open(options[1], options.via) or folders.open(options[1])
     local about, from, shown, damaged = folder:about(), options.from, 0, 0
     if options.last then
       folder:entries(from, options.to, function(entry)
@@ -139,7 +157,9 @@ gone. The folder of one node does not tell whether its newest entries are commit
       io.write(options.json and json_of(entry) or line_of(entry, #tostring(about.last_entry), all), "\n")
       return shown == options.first
     end)
-    if damaged > 0 then
+    if damaged > 0 and is_archive then
+      fail("corrupt", "some of these entries are missing or damaged: see `%s restore --verify %s`", arg[0], options[1])
+    elseif damaged > 0 then
       fail("corrupt", "%d of these entries are damaged: see `%s repair doctor %s`", damaged, arg[0], options[1])
     end
   end,

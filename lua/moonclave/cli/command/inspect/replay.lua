@@ -1,12 +1,18 @@
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
+local calls = require "moonclave.watch.calls"
+local channel = require "moonclave.channel"
+local debuggers = require "moonclave.watch.debugger"
 local fail = require "moonclave.cli.cluster".fail
+local files = require "moonclave.cli.archive.files"
+local flame = require "moonclave.watch.flame"
 local folders = require "moonclave.folders"
 local fsm = require "moonclave.fsm"
 local history = require "moonclave.cli.history"
 local log = require "moonclave.cli.command.inspect.log"
 local mirror = require "moonclave.cli.shell.mirror"
 local printer = require "moonclave.cli.printer"
+local profiles = require "moonclave.watch.profile"
 local replicas = require "moonclave.replica"
 local tty = require "moonclave.tty"
 
@@ -33,6 +39,15 @@ local function read_app(path)
   return bundle
 end
 
+-- Reads `NAME { ARGUMENTS }`, as at the prompt. Returns the body of that request.
+local function read_query(text)
+  local name, arguments = text:match "^%s*([^%s{]+)%s*(.-)%s*$"
+  local chunk = name and load("return " .. (arguments == "" and "{}" or arguments), "=", "t", { null = channel.null })
+  local fine, body = pcall(function() return channel.pack { name, (assert(chunk())) } end)
+  if not fine then fail("usage", [[--query %s is not a query: write it like --query 'get { key = "a" }']], text) end
+  return body
+end
+
 -- ---- the state to start from: { name, index, meta, pieces } ----
 
 local function read_backup(path, first, last)
@@ -47,6 +62,13 @@ local function read_backup(path, first, last)
       about.index, first, last, first - 1, last - 1)
   end
   return { name = "the backup", index = about.index, meta = select(2, reader:origin()), pieces = pieces }
+end
+
+local function open_folder(path)
+  local fine, folder = pcall(folders.open, path)
+  if fine then return folder end
+  if folder.code == "unavailable" then folder.message = folder.message .. ", or give its --addr instead of DATA" end
+  error(folder, 0)
 end
 
 local function find_base(folder, about, options)
@@ -65,15 +87,48 @@ local function find_base(folder, about, options)
   return { name = "the snapshot", index = index, meta = meta, pieces = pieces, more = more }
 end
 
--- Returns the history in a backup, a description like that of a data folder, and the state to start from.
-local function open_backup(path, options)
-  if options.backup then fail("usage", "--backup needs a data folder, and %s is a backup", path) end
+-- Returns the history in a backup, and the backup's index and state hash.
+local function read_history(path)
   local reader <close>, about = backups.read({ wait_text = function() end }, path)
-  local past = history.decode(backups.history(reader) or
-    fail("usage", "%s holds a state and no entries: make a backup with `%s backup FILE --history`", path, arg[0]))
+  local bytes = backups.history(reader) or
+    fail("usage", "%s holds a state and no entries: make a backup with `%s backup FILE --history`", path, arg[0])
+  return history.decode(bytes), about
+end
+
+-- Returns the history of a running node or in a backup, a description like that of a data folder, and the state to
+-- start from.
+local function open_history(options, cluster)
+  if options.backup then
+    fail("usage", "--backup needs a data folder%s", cluster and "" or (", and %s is a backup"):format(options[1]))
+  end
+  local past, about
+  if cluster then
+    past = history.fetch(backups.one_node(cluster))
+    about = { index = past.last, state_hash = past.state_hash, name = "state" }
+  else
+    past, about = read_history(options[1])
+  end
   local index, meta, pieces = past:snapshot()
   return past, { last_entry = about.index, committed = about.index, snapshot = about },
     { name = meta and "the snapshot" or "the start", index = index, meta = meta, pieces = pieces }
+end
+
+-- Describes an archive like a data folder. Also returns its newest snapshot before the first entry to show.
+local function open_archive(kept, options)
+  if options.backup then fail("usage", "--backup needs a data folder, and %s is an archive", options[1]) end
+  local file, about, pieces = kept.snapshots[1], kept:about(), {}
+  for _, later in ipairs(kept.snapshots) do
+    if later.index < (options.from or options.to or math.maxinteger) then file = later end
+  end
+  local reader <close> = archive.reader(true)
+  local base = kept:read_snapshot({ wait_text = function() end }, file, reader, function(data)
+    pieces[#pieces + 1] = data ~= "" and data or nil
+  end)
+  base.name, base.pieces, base.skips = "the snapshot", pieces, kept:skips_after(base.index)
+  base.more = file ~= kept.snapshots[1] and ("--from can go back to %d"):format(kept.snapshots[1].index + 1)
+  about.last_entry = about.last_entry or base.index
+  about.committed = about.last_entry
+  return about, base
 end
 
 -- Returns the first and the last entry to show, and a text that says which entries could be shown.
@@ -82,7 +137,9 @@ local function find_range(base, last, options)
   local text = base.index >= last and ("no entry follows %s at index %d"):format(base.name, base.index) or
     ("entries %d to %d can be replayed from %s"):format(base.index + 1, last, base.name)
   if base.more then text = text .. "; " .. base.more end
-  if from <= base.index or from > to then fail("not_found", "that range cannot be replayed: %s", text) end
+  local fits = from <= to and from > base.index
+  if options.query then from, fits = to + 1, to >= base.index and to == (options.to or to) end -- No entry is shown.
+  if not fits then fail("not_found", "that range cannot be replayed: %s", text) end
   return from, to, text
 end
 
@@ -123,11 +180,53 @@ function Run:print_changes(changes, between)
   end
 end
 
+local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE = 0, 1, 2 -- src/base/types/rows.h
+
+-- Returns an outcome's changes of SQL tables, as a list of { change = "put", table, row }, { change = "delete", table,
+-- key, range } and { change = "expire", table, index }.
+local function rows_of(outcome)
+  local list, schema = {}, outcome.schema
+  for _, change in ipairs(outcome.rows) do
+    local kind, name, values = change[1], change[2], {}
+    for i, value in ipairs(change) do
+      if value ~= channel.null then values[i] = value end
+    end
+    if kind == ROWS_SCHEMA then
+      schema = change[2]
+    elseif kind == ROWS_PUT then
+      list[#list + 1] = { change = "put", table = name, row = {} }
+      for i, column in ipairs(schema[name].columns) do list[#list].row[column.name] = values[4 + i] end
+    elseif kind == ROWS_DELETE then
+      local range = #change - 4 < #schema[name].key and channel.object { from = values[3], to = values[4] } or nil
+      list[#list + 1] = { change = "delete", table = name, key = channel.object {}, range = range }
+      for i, column in ipairs(schema[name].key) do list[#list].key[column] = values[4 + i] end
+    else
+      list[#list + 1] = { change = "expire", table = name, index = change[3] }
+    end
+  end
+  return list
+end
+
+function Run:print_rows(rows, title)
+  for i, one in ipairs(rows) do
+    if i > SHOWN and not self.options.all then return io.write("    and ", #rows - SHOWN, " more rows (--all)\n") end
+    io.write(("    %s: %s %s %s%s\n"):format(title, one.change, one.table,
+      one.index and "up to the index " .. one.index or self:text(one.row or one.key),
+      one.range and " " .. self:text(one.range) or ""))
+  end
+end
+
+local function print_logged(outcome, title)
+  for _, line in ipairs(outcome.logged) do io.write("    ", title, ": ", line, "\n") end
+end
+
 -- Prints an entry. With --app, `other` is the outcome with the next app, and `changes` are the differences between the
 -- two apps.
 function Run:print(entry, outcome, changes, other)
   local command, committed = entry.type == "command", entry.index <= self.committed
+  local rows, next_rows = rows_of(outcome), other and other.rows_differ and rows_of(other) or nil
   self.shown = self.shown + 1
+  log.open_import(entry)
   unpack_batch(entry, outcome)
   unpack_batch(entry, other)
   if self.options.json then
@@ -136,14 +235,17 @@ function Run:print(entry, outcome, changes, other)
       session = entry.session, sequence = entry.sequence, key = entry.key, command = payload.command,
       arguments = payload.arguments, code = outcome.code, answer = outcome.answer, ran = outcome.ran,
       took_us = outcome.took_us, known_committed = committed, state_hash = self.real:hash(), changes = changes,
-      timers = outcome.timers[1] and outcome.timers,
-      next = other and { code = other.code, answer = other.answer, took_us = other.took_us } }, "\n")
+      timers = outcome.timers[1] and outcome.timers, logged = outcome.logged[1] and outcome.logged,
+      user = payload.user, rows = rows[1] and rows,
+      next = other and { code = other.code, answer = other.answer, took_us = other.took_us,
+        logged = other.logged[1] and other.logged, rows = next_rows } }, "\n")
   end
   if not committed and not self.warned then
     self.warned = true
     self:note("this folder does not tell whether the entries after %d were committed", self.committed)
   end
-  io.write(log.line_of(entry, 0, self.options.all), ("  [%.3f ms]\n"):format(outcome.took_us / 1000))
+  local took = self.debugger and "" or ("  [%.3f ms]"):format(outcome.took_us / 1000)
+  io.write(log.line_of(entry, 0, self.options.all), took, "\n")
   for i, one in ipairs(outcome.timers) do
     if i > SHOWN and not self.options.all then
       io.write("    and ", #outcome.timers - SHOWN, " more timers (--all)\n")
@@ -152,28 +254,33 @@ function Run:print(entry, outcome, changes, other)
     io.write(("    timer %d, %d ms late: %s %s => %s\n"):format(one.timer, one.late_ms, one.body[1],
       self:text(one.body[2]), self:answer(one)))
   end
+  print_logged(outcome, "log")
+  if other then print_logged(other, "log of the next app") end
   if outcome.bytes ~= "" or outcome.code ~= "ok" then
     io.write("    => ", self:answer(outcome), other and other.differs and ", next app: " .. self:answer(other) or "",
       command and not outcome.ran and "  (not run: a duplicate, or refused)" or "", "\n")
   end
   self:print_changes(changes, other and ", next app: " or " -> ")
+  if next_rows or not other and not self.key then self:print_rows(rows, "sql") end
+  if next_rows then self:print_rows(next_rows, "sql of the next app") end
 end
 
 -- ---- applying ----
 
 -- Switches the second replica to the next app, after that entry, unless there is no app yet.
 function Run:migrate(index)
-  local copy = mirror.new(self.next)
+  local copy = self.copy and mirror.new(self.next)
   local from, to = self.next:upgrade(self.bundle)
   if not from then return end
+  self:note("the next app takes over after entry %d (version %d to %d)", index, from, to)
+  if not copy then return end
   self.next_copy = copy
   local changes = self:select(copy:update())
-  self:note("the next app takes over after entry %d (version %d to %d)", index, from, to)
   if not self.options.json then return self:print_changes(changes, " -> ") end
   io.write(printer.json { type = "migrate", index = index, changes = changes }, "\n")
 end
 
--- Compares the answers, and the values that either app has changed.
+-- Compares the answers, the rows, and the values that either app has changed.
 function Run:compare(entry, outcome, changes, other)
   local differences = {}
   for _, list in ipairs { changes, self.next_copy:update(other.written) } do
@@ -183,16 +290,33 @@ function Run:compare(entry, outcome, changes, other)
   end
   differences = self:select(differences)
   other.differs = entry.type == "command" and (other.code ~= outcome.code or other.bytes ~= outcome.bytes)
-  if differences[1] or other.differs and not self.key then self:print(entry, outcome, differences, other) end
+  other.rows_differ = channel.pack(rows_of(outcome)) ~= channel.pack(rows_of(other))
+  local is_notable = other.differs or other.rows_differ or self.debugger or
+    table.concat(other.logged) ~= table.concat(outcome.logged)
+  if differences[1] or is_notable and not self.key then self:print(entry, outcome, differences, other) end
+end
+
+-- Calls a method of a replica. The profiler or the debugger follows the call if it is one of the selected entries, and
+-- with --app only in the next app.
+function Run:call(replica, method, bytes, index)
+  local listener = self.listener
+  listener.index = replica == (self.next or self.real) and (index >= self.from or method == "query") and index
+  local outcome = replica[method](replica, bytes)
+  listener.index = nil
+  return outcome
 end
 
 function Run:step(entry)
   if entry.index == self.from then
-    self.copy = mirror.new(self.real)
+    self.copy = not self.profile and mirror.new(self.real)
     if self.next then self:migrate(entry.index - 1) end
   end
-  local outcome, other = self.real:apply(entry.bytes), self.next and self.next:apply(entry.bytes)
-  if not self.copy then return end
+  local outcome = self:call(self.real, "apply", entry.bytes, entry.index)
+  local other = self.next and self:call(self.next, "apply", entry.bytes, entry.index)
+  if not self.copy then
+    if other and other.loaded and entry.index >= self.from then self:migrate(entry.index) end
+    return
+  end
   local changes = self.copy:update(not outcome.loaded and outcome.written or nil)
   if not other then
     changes = self:select(changes)
@@ -207,71 +331,157 @@ function Run:step(entry)
 end
 
 function Run:check(snapshot)
+  local name = snapshot.name or "snapshot"
   if self.real:hash() ~= snapshot.state_hash then
-    fail("corrupt", "the replayed state at index %d has the hash %s, the node's snapshot has %s: the node computed " ..
-      "something else. In a data folder, --from %d starts from the snapshot", snapshot.index, self.real:hash(),
+    fail("corrupt", "the replayed state at index %d has the hash %s, the node's %s has %s: the node computed " ..
+      "something else. In a data folder, --from %d starts from the snapshot", snapshot.index, self.real:hash(), name,
       snapshot.state_hash, snapshot.index + 1)
   end
-  self:note("the state at index %d matches the node's snapshot", snapshot.index)
+  if not self.debugger then self:note("the state at index %d matches the node's %s", snapshot.index, name) end
 end
 
-local function replay(options)
-  options.all = options.all or not tty.isatty(1)
-  local run = setmetatable({ options = options, shown = 0, key = options.key and parse_key(options.key),
-    bundle = options.app and read_app(options.app), real = replicas.new(), next = options.app and replicas.new() }, Run)
-  local file <close> = io.open(options[1], "rb")
-  local folder <close> = not (file and file:read(1)) and folders.open(options[1])
-  local source, about = folder, folder and folder:about()
-  local base
-  if folder then
-    base = find_base(folder, about, options)
-  else
-    source, about, base = open_backup(options[1], options)
-  end
-  local snapshot = about.snapshot or { index = 0 }
-  local from, to, range = find_range(base, about.last_entry, options)
-  run.from, run.committed = from, math.max(about.committed, snapshot.index)
-  run:note("%s", range)
-  for _, replica in ipairs { run.real, run.next } do
-    if base.meta then replica:restore(base.meta, base.pieces) end
+function Run:ask(index)
+  if self.next then self:migrate(index) end
+  local outcome = self:call(self.next or self.real, "query", self.query, index)
+  if outcome.code == "no_such_command" then fail("not_found", "--query: %s", outcome.answer.message) end
+  if self.options.json then return io.write(printer.json(outcome), "\n") end
+  print_logged(outcome, "log")
+  io.write("    => ", self:answer(outcome), "\n")
+end
+
+-- Applies the entries of `source` that follow the base, up to `self.to`.
+function Run:apply(source, base, snapshot)
+  local skips = base.skips or {}
+  if not base.skips then
     source:entries(base.index + 1, math.maxinteger, function(entry)
-      if entry.type == "skip" then replica:skip(entry.bytes) end
+      if entry.type == "skip" then skips[#skips + 1] = entry.bytes end
     end, false, true)
   end
+  for _, replica in ipairs { self.real, self.next } do
+    if base.meta then replica:restore(base.meta, base.pieces) end
+    for _, bytes in ipairs(skips) do replica:skip(bytes) end
+  end
   base.pieces = nil
-  source:entries(base.index + 1, to, function(entry)
+  source:entries(base.index + 1, self.to, function(entry)
+    if entry.damaged and source.storage then fail("corrupt", "%s", entry.damaged) end
     if entry.damaged then
-      fail("corrupt", "entry %d is damaged: see `%s repair doctor %s`", entry.index, arg[0], options[1])
+      fail("corrupt", "entry %d is damaged: see `%s repair doctor %s`", entry.index, arg[0], self.options[1])
     end
-    run:step(entry)
-    if entry.index == snapshot.index then run:check(snapshot) end
+    self:step(entry)
+    if entry.index == snapshot.index then self:check(snapshot) end
     io.flush() -- the next entry may kill the process
   end, false, true)
-  run:note("replayed entries %d to %d, %d %s; state hash %s%s", from, to, run.shown,
-    run.next and "with differences" or "shown", run.real:hash(), run.next and ", next app " .. run.next:hash() or "")
+  if self.query then self:ask(self.to) end
+end
+
+-- ---- the profile ----
+
+local function write_file(path, text)
+  local file <close>, problem = io.open(path, "wb")
+  if file then problem = select(2, file:write(text)) or select(2, file:flush()) end
+  if problem then fail("io_error", "%s cannot be written: %s", path, problem) end
+end
+
+function Run:print_profile()
+  local options, profile = self.options, self.profile
+  local what = self.query and "the query after entry " .. self.to or ("entries %d to %d"):format(self.from, self.to)
+  if profile.steps == 0 then fail("not_found", "there is nothing to profile: no command ran in %s", what) end
+  local title = ("%d steps in %s"):format(profile.steps, what)
+  self:note("%s", title)
+  io.write(options.json and printer.json(profile:report()) or profile:text(), "\n")
+  if options.flame then write_file(options.flame, flame.svg(profile:stacks(), title)) end
+  if options.folded then write_file(options.folded, flame.folded(profile:stacks())) end
+end
+
+-- ---- the command ----
+
+-- Raises for flags that exclude each other.
+local function check(options)
+  for flag, others in pairs { debug = "from to key json profile flame folded", query = "from key", profile = "key",
+    flame = "key", folded = "key" } do
+    for other in others:gmatch "%l+" do
+      if options[flag] and options[other] then fail("usage", "--%s cannot be used with --%s", flag, other) end
+    end
+  end
+end
+
+local function replay(options, cluster)
+  options.all = options.all or not tty.isatty(1)
+  options.to = options.debug or options.to
+  options.from = options.debug or options.from
+  local run = setmetatable({ options = options, shown = 0, key = options.key and parse_key(options.key),
+    bundle = options.app and read_app(options.app), real = replicas.new(), next = options.app and replicas.new(),
+    query = options.query and read_query(options.query), debugger = options.debug and debuggers.new(),
+    profile = (options.profile or options.flame or options.folded) and profiles.new() }, Run)
+  local kept <close> = options[1] and (options.via or files.is_archive(options[1])) and
+    files.open(options[1], options.via)
+  local file <close> = options[1] and io.open(options[1], "rb")
+  local folder <close> = options[1] and not kept and not (file and file:read(1)) and open_folder(options[1])
+  local source, about = folder, folder and folder:about()
+  local base, range
+  if kept then
+    source, about, base = kept, open_archive(kept, options)
+  elseif folder then
+    base = find_base(folder, about, options)
+  else
+    source, about, base = open_history(options, cluster)
+  end
+  local snapshot = about.snapshot or { index = 0 }
+  run.from, run.to, range = find_range(base, about.last_entry, options)
+  run.committed, run.listener = math.max(about.committed, snapshot.index), run.debugger or run.profile or {}
+  if not run.debugger then run:note("%s", range) end
+  if run.debugger or run.profile then
+    calls.watch(run.listener, function() run:apply(source, base, snapshot) end)
+  else
+    run:apply(source, base, snapshot)
+  end
+  if run.profile then
+    run:print_profile()
+  elseif run.debugger then
+    if not run.debugger.has_run then fail("not_found", "entry %d runs no code of the app: choose a command", run.to) end
+    return nil, nil, run.debugger.failed and 1 or 0
+  elseif not run.query then
+    run:note("replayed entries %d to %d, %d %s; state hash %s%s", run.from, run.to, run.shown,
+      run.next and "with differences" or "shown", run.real:hash(), run.next and ", next app " .. run.next:hash() or "")
+  end
 end
 
 return {
-  summary = "run the log of a stopped node or a backup again",
-  usage = "DATA [--from INDEX] [--to INDEX] [--key PATH] [--app NEXT] [flags]",
+  summary = "run the log again: show its changes, profile it, or debug a command",
+  usage = "[DATA] [--from INDEX] [--to INDEX] [--key PATH] [--profile] [--debug INDEX] [flags]",
   help = [[
-Applies the log of a stopped node again. Prints each command with its answer, the old and new values of
-what it changed, and the processor time that it takes here. DATA is the node's data folder, or a file
-from `moonclave backup --history`; nothing in it is changed. The replay starts at the oldest state that the
-node has kept. The first line tells which entries there are.
+Applies a node's log again, in this process. Prints each command with its answer, the old and new values of
+what it changed, and the processor time that it takes here. Without DATA it fetches the history of a running
+node, which keeps serving. DATA is the data folder of a stopped node, an archive, or a file from
+`moonclave backup --history`; nothing in it is changed. The replay starts at the oldest state that the
+node has kept, or at an archive's newest snapshot. The first line tells which entries there are.
+
+--profile counts steps by command, function and line. --debug opens a prompt inside one command, with
+breakpoints. `moonclave help debugging` shows both at work.
 
   moonclave inspect replay data/n1 --key prices.7
   moonclave inspect replay data/n1 --app shop-v2 --from 5000
+  moonclave inspect replay --addr 127.0.0.1:5002 --profile --flame steps.svg
+  moonclave inspect replay --debug 5012
+  moonclave inspect replay --profile --query 'get { key = "a" }'
 ]],
-  arguments = { "DATA" }, needs = 1,
+  connects = function(options) return not options[1] end,
+  arguments = { "DATA" },
   flags = {
     { "from", "show entries from this index on", value = "INDEX", min = 1, max = math.maxinteger },
     { "to", "stop after this index", value = "INDEX", min = 1, max = math.maxinteger },
     { "key", "only changes at or below this key of the state", value = "PATH" },
-    { "app", "show the answers and values that differ with this app", value = "APP" },
+    { "app", "show the answers and values that differ with this app; profile or debug this app", value = "APP" },
+    { "profile", "count steps by command, function and line" },
+    { "flame", "write the profile as a flame graph, in SVG", value = "FILE" },
+    { "folded", "write the profile as folded stacks, for other tools", value = "FILE" },
+    { "debug", "open a prompt inside the command of this entry", value = "INDEX", min = 1, max = math.maxinteger },
+    { "query", "run this query after the last entry, and profile or debug it instead", value = "QUERY" },
     { "backup", "start from the state in this backup", value = "FILE" },
     { "all", "print all changes, and values in full, at a terminal too" },
     { "json", "one JSON object a line" },
+    files.VIA,
   },
+  check = check,
   run = replay,
 }

@@ -39,7 +39,13 @@ end
 local function examine(folder, quiet)
   local shown = not quiet and tty.isatty(2)
   local case = { about = folder:about(), findings = folder:check(shown and progress or nil), peers = {} }
+  case.tables = folder:tables()
   if shown then io.stderr:write "\r\27[K" end
+  if case.tables and not case.tables.damage and case.tables.index < case.tables.needed then
+    case.tables.damage = ("tables.db: it has the rows up to index %d, and the snapshot needs them up to %d"):format(
+      case.tables.index, case.tables.needed)
+  end
+  case.lacks_rows = case.tables and case.tables.damage
   local others = false
   for _, finding in ipairs(case.findings) do
     local tolerated = view.TOLERATED[finding.part]
@@ -136,6 +142,11 @@ local function explain(case)
   if case.unsure and not case.damaged then
     add_line("until a leader has brought its log up to date, an election may need all voters")
   end
+  if case.lacks_rows and not case.damaged then
+    add_line(case.tables.needed == 0 and "the log has all rows: the node writes its SQL tables again" or
+      view.voters(case.about) == 1 and "this node is the only voter: only a backup can bring back the rows" or
+      "the node starts, and fetches the SQL tables from another member: no row is lost while one of them has it")
+  end
   if case.newer then add_line "part of the data is damaged or from a later release: this program cannot tell which" end
   if not case.damaged and view.diverged(case.about) then
     add_line("the state of %s has diverged: after a start, it does not serve until it has the leader's state", case.id)
@@ -172,6 +183,13 @@ local function advise(case)
     step "start the node again"
     return steps
   elseif not case.damaged then
+    if case.lacks_rows and case.tables.needed > 0 and view.voters(about) == 1 then
+      step("mv %s %s.damaged", folder, folder)
+      step "start the node as a new cluster, and restore the newest backup"
+    elseif case.lacks_rows then
+      step("mkdir %s.tables && mv %s/tables.db* %s.tables", folder, folder, folder)
+      step "start the node again"
+    end
     return steps
   end
   if case.newer then step "if a later release of Moonclave wrote this folder: use that release, and stop here" end
@@ -233,8 +251,12 @@ local function text_of(case, meaning, steps)
     if list[1] then lines[#lines + 1] = "\n" .. head .. ":" end
     for i, one in ipairs(list) do lines[#lines + 1] = "  " .. line_of(one, i) end
   end
-  if not case.findings[1] then
+  if not case.findings[1] and not case.lacks_rows then
     lines[2] = "sound: every checksum is right, and every entry continues the one before"
+  end
+  if case.tables then
+    lines[#lines + 1] = case.lacks_rows and "damaged: " .. case.lacks_rows or
+      ("SQL tables: %d rows at index %d, hash %s"):format(case.tables.rows, case.tables.index, case.tables.hash)
   end
   if case.about.exposed then
     lines[#lines + 1] = "warning: other users of this machine can read the data: chmod 700 " .. case.about.folder
@@ -266,41 +288,52 @@ local function answer_of(case, meaning, steps)
       last_index = about.last_index, last_term = about.last_term, members = members, snapshot_index = snapshot.index,
       snapshot_size = snapshot.size, term = about.term or 0, voted_for = about.voted_for or "" },
     disk_too_small = disk_warning(about) ~= nil,
-    exposed = about.exposed, peers = peers, sound = not case.damaged and not case.lost_from, steps = steps,
-    volatile = about.volatile ~= nil }
+    exposed = about.exposed, peers = peers, steps = steps, tables = case.tables,
+    sound = not case.damaged and not case.lost_from and not case.lacks_rows, volatile = about.volatile ~= nil }
 end
 
 return {
   summary = "check the data of a stopped node, and explain how to repair it",
-  usage = "DATA [--peers ADDR,...] [--json]",
+  usage = "DATA [--peers ADDR,...] [--json] | --rows [--addr HOST:PORT]",
   help = [[
 Checks the data folder of a stopped node: every checksum, how the log's entries are chained, the WAL, who
-the node is and what it has promised, and the snapshot down to its trees' hashes. Nothing is changed.
+the node is and what it has promised, the snapshot down to its trees' hashes, and the SQL tables. Nothing
+is changed.
 
 For each damaged part it says where the damage is, what is lost, which member has an intact copy (they are
 asked by RPC), and which commands bring the node back. If the folder is sound, it asks the leader whether
 it has all entries that are committed here: a cluster whose data folders were replaced by older copies has
 lost some of them.
 
+With --rows it checks no folder. It compares all rows of the SQL tables between the running members, and names
+the first row of each table that differs.
+
 Exit codes: 0 sound, 70 damaged, 1 the folder could not be checked, 2 wrong usage.
 
   moonclave repair doctor data/n2
+  moonclave repair doctor --rows --addr 127.0.0.1:5001
 ]],
-  arguments = { "DATA" }, needs = 1,
+  connects = function(options) return options.rows end,
+  arguments = { "DATA" },
   flags = {
     { "peers", "other members to ask (those that the folder knows)", value = "ADDR,..." },
     { "alone", "do not ask other members" },
     { "json", "one JSON object" },
-    flags.SECRET, flags.CONFIG,
+    { "rows", "compare the SQL tables of the running members" },
   },
-  run = function(options)
+  check = function(options)
+    if options.rows and options[1] then flags.usage "--rows takes no DATA" end
+    if not options.rows and not options[1] then flags.usage("DATA is missing: %s repair doctor DATA", arg[0]) end
+  end,
+  run = function(options, connected)
+    if options.rows then return require "moonclave.cli.compare_rows"(connected) end
     local opened, result = pcall(folders.open, options[1])
     if not opened then cluster.fail("unavailable", "%s", result.message) end
     local folder <close> = result
     local case = examine(folder, options.json)
     if not options.alone then ask_all(case, options.peers) end
     case.lost_from = lost_from(folder, case)
-    local sound = not case.damaged and not case.lost_from
+    local sound = not case.damaged and not case.lost_from and not case.lacks_rows
     if sound and not options.peers then case.peers = {} end
     local meaning, steps = explain(case), advise(case)
     return answer_of(case, meaning, steps), text_of(case, meaning, steps), sound and 0 or 70

@@ -2,25 +2,33 @@
 -- ready, and stops them. Each node stops when its standard input ends. That is a pipe from this process, so no node
 -- survives this process, even if it is killed.
 local channel = require "moonclave.channel"
+local credentials = require "moonclave.client.credentials"
+local faults = require "moonclave.cli.nodes.faults"
+local mailboxes = require "moonclave.cli.nodes.mailbox"
 local moonclave = require "moonclave"
 local program = require "moonclave.program"
+local setup = require "moonclave.cli.nodes.setup"
 local tty = require "moonclave.tty"
 local workers = require "moonclave.workers"
 
 local M = {}
 
-local POLL_S = 0.1       -- the pause between two checks whether the nodes are ready
+local POLL_S = 0.05      -- the pause between two checks whether the nodes are ready, or the prompt has a request
 local ASK_S = 1.0        -- how long to wait for a node's answer
 local KILL_AFTER_S = 5.0 -- added to the nodes' own stop_timeout_ms
 local SIGINT, SIGTERM = 2, 15
 
----@class moonclave.cli.shell.children
----@field nodes { id: string, address: string, words: string[] }[]  words: the command line of the node
+-- A relay needs two descriptors for each client of its node, so it raises its limit as the node does.
+local RELAY = 'ulimit -Sn "$(ulimit -Hn)" 2>/dev/null; exec "$0" cluster "$1"'
+
+---@class moonclave.cli.nodes.children
+---@field nodes { id: string, address: string, port: integer, words: string[] }[]  words: the command line of the node
 ---@field stop_s number     how long a node may take to stop
 ---@field ready fun()       called when all nodes are ready
 ---@field prompt boolean    true to open a REPL once all nodes are ready; when the REPL ends, the nodes stop
----@field log string        the file for the nodes' logs while there is a REPL
----@field secret_file? string
+---@field log? string       the file for the nodes' logs while there is a REPL
+---@field reset? fun(self): string?, string?  the REPL's reset(); returns what an action of faults.lua does
+---@field news? file*       is set while there is a REPL, which shows the lines that are written to it
 ---@field print? fun(self, number: integer, line: string)  takes the lines of the logs, in place of the terminal
 ---@field tick? fun(self)   called in each step while the cluster runs
 ---@field signal? integer   is set to the signal that asked this process to end
@@ -45,6 +53,7 @@ function children:stop()
   if self.kill_at then return end
   self.kill_at = channel.clock() + self.stop_s + KILL_AFTER_S
   if self.repl then self.repl:terminate() end
+  if self.prompt then faults.heal(self) end
   self:each "terminate"
 end
 
@@ -67,13 +76,14 @@ function children:explain(node, ending)
   elseif not self.all_ready then
     self.status = complain("%s ended %s before all nodes were ready: its log above says why", node.id, how)
     self:stop()
+  elseif self.repl then
+    local why = ending.status and node.last_line and ("\n  %s"):format(node.last_line) or ""
+    self.mailbox:send("news", ('%s ended %s; start "%s" starts it again%s'):format(node.id, how, node.id, why))
   else
-    if not self.repl then self.status = 1 end
+    self.status = 1
     io.stdout:flush()
-    local out = self.output or io.stderr
-    out:write(("%s ended %s; to start it again, type in another terminal:\n  %s\n"):format(node.id, how,
+    io.stderr:write(("%s ended %s; to start it again, type in another terminal:\n  %s\n"):format(node.id, how,
       command_line(node)))
-    out:flush()
   end
 end
 
@@ -85,32 +95,59 @@ function children:print(number, line)
   if not (self.output or io.stdout):write(head, line, "\n") then self:stop() end -- the output was closed
 end
 
-function children:listen(number)
-  local node = self.nodes[number]
-  local ending = node.worker:ended()
+-- A node whose relay has ended cannot be reached, so it is stopped.
+function children:check_relay(node)
+  if not node.relay or not node.relay:ended() then return end
+  local text = ("the relay of %s ended: %s"):format(node.id, node.relay:printed():match "[^\n]*")
+  if self.repl then self.mailbox:send("news", text) else complain("%s", text) end
+  node.relay = nil
+  node.worker:kill()
+end
+
+function children:listen(node)
+  local number, ending = node.number, node.worker:ended()
   local text = (node.rest or "") .. node.worker:printed()
-  for line in text:gmatch "([^\n]*)\n" do self:print(number, line) end
+  for line in text:gmatch "([^\n]*)\n" do
+    self:print(number, line)
+    node.last_line = line
+    -- A node that was started again `replays` its log, and its state machine prints old lines again.
+    node.replays = node.replays and not line:find "host +has replayed its log"
+  end
   node.rest = text:match "[^\n]*$"
   if ending and node.rest ~= "" then self:print(number, node.rest) end
   if not (self.output or io.stdout):flush() then self:stop() end
   if not ending then return end
-  node.over = true
+  if node.relay then node.relay:kill() end
+  node.over, node.relay, node.rest, node.is_paused = true, nil, nil, false
   self.running = self.running - 1
   self:explain(node, ending)
 end
 
--- ---- waiting until all are ready ----
+-- Returns when a node that was killed has ended.
+function children:await_end(node)
+  while not node.over do
+    workers.wait({ node.worker }, POLL_S)
+    self:listen(node)
+  end
+end
 
-local function is_ready(node, secret_file)
-  local client <close> = moonclave.connect { addresses = { node.address }, timeout = ASK_S, session = false,
-    secret_file = secret_file }
+-- ---- starting ----
+
+function children:launch(node)
+  node.worker, node.over, self.running = workers.run(program.path(), node.words), false, self.running + 1
+  node.relay = self.prompt and workers.run("/bin/sh", { "sh", "-c", RELAY, program.path(),
+    ("--relay=%d,%d,%s"):format(node.port, node.worker:pid(), self.partition_file) })
+end
+
+local function is_ready(node)
+  local client <close> = moonclave.connect { addresses = { node.address }, timeout = ASK_S, session = false }
   local status = client and client:call("status", nil, { address = node.address, timeout = ASK_S })
   return status and status.ready
 end
 
 function children:await()
   for _, node in ipairs(self.nodes) do
-    node.ready = node.ready or is_ready(node, self.secret_file)
+    node.ready = node.ready or is_ready(node)
     if not node.ready then return end
   end
   self.all_ready = true
@@ -119,8 +156,31 @@ function children:await()
   local addresses = {}
   for i, node in ipairs(self.nodes) do addresses[i] = node.address end
   self.repl = workers.run(program.path(), { arg[0], "repl", table.concat(addresses, ","),
-    self.secret_file and "--secret-file=" .. self.secret_file or nil }, true)
-  self.output = io.open(self.log, "a")
+    "--nodes=" .. self.folder, "--reset=" .. tostring(self.reset ~= nil),
+    credentials.secret_file and "--secret-file=" .. credentials.secret_file or nil }, true)
+  self.output, self.news = self.log and io.open(self.log, "a"), self.mailbox.news
+end
+
+-- ---- the prompt's requests ----
+
+function children:serve(request)
+  local name, ids = request:match "^(%l+) (.*)$"
+  local named = {}
+  for id in ids:gmatch "%S+" do
+    local node = self.nodes[tonumber(id:match "^n([1-9])$")]
+    if not node then return nil, ("there is no node %s: this command runs n1 to n%d"):format(id, #self.nodes) end
+    if not named[id] then named[#named + 1], named[id] = node, true end
+  end
+  return (faults[name] or self.reset)(self, named)
+end
+
+-- A request that stops the cluster gets no reply, because the REPL ends.
+function children:serve_all()
+  for request in self.mailbox:lines "requests" do
+    local text, why = self:serve(request)
+    if self.kill_at then return end
+    self.mailbox:send("replies", text and "done " .. text or "failed " .. why)
+  end
 end
 
 -- ---- the loop ----
@@ -133,21 +193,24 @@ function children:step()
   elseif signal and not (self.repl and signal == SIGINT) then -- the REPL handles Ctrl-C itself
     self:stop()
   end
-  for number, node in ipairs(self.nodes) do
+  if self.repl and not self.kill_at then self:serve_all() end
+  for _, node in ipairs(self.nodes) do
     if not node.over then
       all[#all + 1] = node.worker
-      self:listen(number)
+      all[#all + 1] = node.relay or nil
+      self:check_relay(node)
+      self:listen(node)
     end
   end
   local ending = self.repl and self.repl:ended()
   if ending then
-    self.repl = nil
+    self.repl, self.news = nil, nil
     if ending.status ~= 0 and not self.kill_at then self.status = 1 end
     self:stop()
   end
   if not self.all_ready and not self.kill_at then self:await() end
   if self.tick and self.all_ready and not self.kill_at then self:tick() end
-  if self.running == 0 and not self.kill_at then
+  if self.running == 0 and not self.kill_at and not self.repl then
     self.status, self.kill_at = complain "all nodes have ended", math.huge
   elseif self.running > 0 and self.kill_at and channel.clock() > self.kill_at then
     self.status, self.kill_at = complain "killing the nodes that did not stop in time", math.huge
@@ -158,15 +221,23 @@ end
 
 -- Runs the nodes until all have ended. They are stopped by Ctrl-C, SIGTERM or the end of the REPL, or when one ends
 -- before all are ready.
----@param plan moonclave.cli.shell.children
+---@param plan moonclave.cli.nodes.children
 ---@return integer status  the exit code
 function M.run(plan)
   local self = setmetatable(plan, children)
   local no_colour = os.getenv "NO_COLOR" or ""
-  self.colour, self.status, self.running = tty.isatty(1) and no_colour == "", 0, #self.nodes
+  self.colour, self.status, self.running = tty.isatty(1) and no_colour == "", 0, 0
   self.signal = workers.take_signal()
   if self.signal then return 0 end
-  for _, node in ipairs(self.nodes) do node.worker = workers.run(program.path(), node.words) end
+  local folder <close> = self.prompt and setup.make_folder() or nil
+  if folder then
+    self.folder, self.mailbox = folder.path, mailboxes.open(folder.path)
+    self.partition_file = folder.path .. "/partition"
+  end
+  for number, node in ipairs(self.nodes) do
+    node.number = number
+    self:launch(node)
+  end
   while self.running > 0 or self.repl do self:step() end
   return self.status
 end

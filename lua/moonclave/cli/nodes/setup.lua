@@ -1,6 +1,10 @@
 -- Prepares a cluster on this machine, for `cluster` and `dev`: the app, ports, a folder, the nodes' command lines.
+local config = require "moonclave.cli.shell.config"
+local credentials = require "moonclave.client.credentials"
 local fsm = require "moonclave.fsm"
 local program = require "moonclave.program"
+local relay = require "moonclave.cli.nodes.relay"
+local sockets = require "moonclave.sockets"
 
 local fail = require "moonclave.cli.cluster".fail
 
@@ -8,10 +12,9 @@ local M = {}
 
 -- ---- the app ----
 
--- Loads the app, so that an error is shown once, not by each node. Returns the names of its commands and queries, and
--- whether it serves /kv/KEY.
+-- Loads the app, so that an error is shown once, not by each node. Returns whether it serves /kv/KEY.
 function M.read_app(path, options)
-  if not path then return {}, true end
+  if not path then return true end
   local bundle, code, problem = fsm.bundle(path)
   if not bundle then fail(code, "%s", problem) end
   local machine = fsm.new(options.settings)
@@ -20,7 +23,15 @@ function M.read_app(path, options)
     fail(code, "the app %s is not valid: %s", path, problem)
   end
   local api = fsm.files(bundle)["api.lua"] or ""
-  return code == "ok" and machine:names() or {}, api:find('"PUT /kv/:key"', 1, true) ~= nil
+  return api:find('"PUT /kv/:key"', 1, true) ~= nil
+end
+
+-- Reads the nodes' config file, if there is one. From now on this process uses the secret that it names.
+function M.read_config(options)
+  local file = options.config and config.read(options.config) or {}
+  local secret_file = file.secret_file or file["secret-file"]
+  if secret_file then credentials.use(secret_file) end
+  options.redis_port = options.redis_port or not file.redis and (file.redis_port or file["redis-port"]) or nil
 end
 
 -- ---- ports and folders ----
@@ -35,9 +46,9 @@ function M.choose_ports(options)
   end
   local held = {} -- until the last port is chosen, so that none is chosen twice
   for i, one in ipairs(wanted) do
-    local node, socket, port = (i + 1) // 2, program.listen(one.port)
+    local node, socket, port = (i + 1) // 2, sockets.listen("127.0.0.1", one.port)
     local why = not socket and port
-    if why then socket, port = assert(program.listen(0)) end
+    if why then socket, port = assert(sockets.listen("127.0.0.1", 0)) end
     held[i] = socket
     if why and (one.given or options.data) then
       fail("unavailable", "n%d cannot listen on 127.0.0.1:%d: %s: give another --%s", node, one.port, why, one.flag)
@@ -46,7 +57,7 @@ function M.choose_ports(options)
     end
     chosen[i] = port
   end
-  for _, socket in ipairs(held) do socket:close() end
+  for _, socket in ipairs(held) do sockets.close(socket) end
   local ports, http_ports = {}, {}
   for i = 1, options.nodes do ports[i], http_ports[i] = chosen[2 * i - 1], chosen[2 * i] end
   return ports, http_ports
@@ -83,21 +94,24 @@ function M.make_folder(path)
   return setmetatable({ path = made }, temporary)
 end
 
-function M.plan_nodes(options, folder, ports, http_ports)
+-- Returns the nodes for children.lua. With `has_relays`, they listen behind their relays.
+function M.plan_nodes(options, folder, ports, http_ports, has_relays)
   local nodes, peers = {}, {}
   for i, port in ipairs(ports) do peers[i] = ("n%d=127.0.0.1:%d"):format(i, port) end
   for i, port in ipairs(ports) do
     local id, address = "n" .. i, "127.0.0.1:" .. port
-    local words = { "moonclave", "start", "--id=" .. id, "--addr=" .. address, "--http-port=" .. http_ports[i],
+    local words = { "moonclave", "start", "--id=" .. id,
+      "--addr=" .. (has_relays and relay.NODE_HOST .. ":" .. port or address), "--http=127.0.0.1:" .. http_ports[i],
       "--peers=" .. table.concat(peers, ","), "--data=" .. folder .. "/" .. id, "--stop-with-stdin" }
     if options[1] then table.insert(words, 3, options[1]) end
-    if options.redis_port then words[#words + 1] = "--redis-port=" .. options.redis_port + i - 1 end
+    if options.redis_port then words[#words + 1] = "--redis=127.0.0.1:" .. options.redis_port + i - 1 end
+    if has_relays then words[#words + 1] = "--advertise=" .. address end
     if not options.data then words[#words + 1] = "--temporary-data" end
     if options.log_level then words[#words + 1] = "--log-level=" .. options.log_level end
     if options.config then words[#words + 1] = "--config=" .. options.config end
     for name, value in pairs(options.settings) do words[#words + 1] = ("--%s=%d"):format(name, value) end
     for name in pairs(options.defaults) do words[#words + 1] = ("--%s=default"):format(name) end
-    nodes[i] = { id = id, address = address, words = words }
+    nodes[i] = { id = id, address = address, port = port, words = words }
   end
   return nodes
 end

@@ -1,0 +1,86 @@
+-- Runs api.authenticate, checks what it returns, and makes the answer that src/server/users.h describes.
+--
+-- The node remembers an answer for requests with equal credentials, but only the function knows what the credentials
+-- are. So the function gets a proxy of the request, which notes the headers that it reads. If it reads anything else,
+-- the answer is not remembered. pack(value) returns msgpack, and raises unless the value is plain data.
+local pack, log = ...
+local USER_BYTES_MAX, ID_BYTES_MAX = 4096, 255
+
+-- How the client is refused, by the code of the function's error. The cluster's own errors may be passed on.
+local REFUSALS = { unauthorized = "unauthorized", unavailable = "unavailable", timeout = "unavailable",
+  not_leader = "unavailable", overloaded = "unavailable" }
+
+-- All headers that any call has read. One list for all calls lets the node find an answer with one lookup.
+local is_read, read_list = {}, ""
+
+local function note_header(name)
+  if is_read[name] then return true end
+  if type(name) ~= "string" or not name:find "^[%w_-]+$" or #read_list + #name > 240 then return false end
+  is_read[name], read_list = true, read_list == "" and name or read_list .. ", " .. name
+  return true
+end
+
+-- Returns the proxy, and a function that says whether only noted headers were read.
+local function watched(request)
+  local only_headers = true
+  local function proxy(target, note)
+    return setmetatable({}, {
+      __index = function(_, name)
+        if not note(name) then only_headers = false end
+        return target[name]
+      end,
+      __pairs = function()
+        only_headers = false
+        return pairs(target)
+      end,
+    })
+  end
+  local copy = proxy(request, function(name) return name == "cookies" and note_header "cookie" end)
+  copy.headers = proxy(request.headers, note_header)
+  return copy, function() return only_headers end
+end
+
+local function wrong(format, ...) error("it returned " .. format:format(...), 0) end
+
+local function packed(user)
+  if type(user) ~= "table" then wrong('a %s: return a table like { id = "ann" }, or nil', type(user)) end
+  local plain = {}
+  for key, value in pairs(user) do plain[key] = value end
+  if type(plain.id) ~= "string" or #plain.id == 0 or #plain.id > ID_BYTES_MAX then
+    wrong("a user whose id is not a string of 1 to %d bytes", ID_BYTES_MAX)
+  end
+  if plain.expires ~= nil then
+    local ms = type(plain.expires) == "number" and math.tointeger(plain.expires // 1)
+    if not ms then wrong "a user whose `expires` is not a number of milliseconds since 1970" end
+    plain.expires = math.max(ms, 1)
+  end
+  local bytes = pack(plain)
+  if #bytes > USER_BYTES_MAX then
+    wrong("a user of %d bytes: the limit is %d, because each command carries its user", #bytes, USER_BYTES_MAX)
+  end
+  return bytes
+end
+
+local function answer(authenticate, request)
+  local proxy, only_headers = watched(request)
+  local user, err = authenticate(proxy)
+  if user == nil and err ~= nil then error(err, 0) end
+  return { user = user ~= nil and packed(user) or nil, headers = only_headers() and read_list or nil }
+end
+
+local function refusal(err)
+  local code = type(err) == "table" and REFUSALS[err.code]
+  if code then return { code = code, message = tostring(err.message or "api.authenticate says: " .. err.code) } end
+  if type(err) == "table" and err.code then
+    err = ('%s: %s (to refuse a client, use the code "unauthorized")'):format(err.code, err.message)
+  end
+  local trace = debug.traceback(tostring(err), 2):gsub("\n[^\n]*api/authenticate%.lua.*", ""):gsub("\n\t?", " | ")
+  local id = ("%016x"):format(math.random(0))
+  log("error", ("id %s: api.authenticate failed: %s"):format(id, trace))
+  return { code = "internal", message = ("api.authenticate failed: find the id %s in the node's log"):format(id) }
+end
+
+-- Returns the handler that the node calls.
+return function(authenticate)
+  return function(request) return 200, (select(2, xpcall(answer, refusal, authenticate, request))) end
+end

@@ -1,0 +1,235 @@
+-- Turns the data of a backup into JSON lines. The data is three trees in msgpack (src/host/replica/restore.c), of which
+-- the last is the state. Only a window of it is in memory.
+local to_json = require "moonclave.archive".to_json
+local fail = require "moonclave.cli.cluster".fail
+local printer = require "moonclave.cli.printer"
+
+local byte, concat, find, sub, unpack = string.byte, table.concat, string.find, string.sub, string.unpack
+
+local M = {}
+
+local LINE_BYTES = 65536 -- a table with more bytes of msgpack gets a line for each key
+local LINE_LEVELS = 6    -- so does one with tags and more levels, since a level can take three of JSON's 24
+local HEAD_BYTES = 9     -- the longest head of a msgpack value
+local LINES_HELD = 1024
+local TIMERS, EXPIRIES, SHIFT = 2, 3, 5 -- parts of the system root (src/script/fsm/timers.c)
+
+local QUOTE, DOLLAR = byte('"$', 1, 2)
+local UNDECIDED = '{"$table":"undecided"}'
+
+-- ---- msgpack ----
+
+-- By its first byte, a value has a kind, and either a number or the format of the number that follows.
+local KINDS, NUMBERS, FORMATS = {}, {}, {}
+for first = 0, 255 do
+  if first < 0x80 or first >= 0xe0 then
+    KINDS[first], NUMBERS[first] = "integer", first < 0x80 and first or first - 256
+  elseif first < 0xc0 then
+    KINDS[first] = first < 0x90 and "map" or first < 0xa0 and "array" or "string"
+    NUMBERS[first] = first & (first < 0xa0 and 15 or 31)
+  end
+end
+for first, word in pairs { [0xc0] = "null", [0xc2] = "false", [0xc3] = "true" } do
+  KINDS[first], NUMBERS[first] = "word", word
+end
+for first, row in pairs {
+  [0xc4] = { "string", "I1", "I2", "I4" }, [0xcb] = { "float", "d" }, [0xd9] = { "string", "I1", "I2", "I4" },
+  [0xcc] = { "integer", "I1", "I2", "I4", "i8", "i1", "i2", "i4", "i8" },
+  [0xdc] = { "array", "I2", "I4" }, [0xde] = { "map", "I2", "I4" },
+} do
+  for i = 2, #row do KINDS[first + i - 2], FORMATS[first + i - 2] = row[1], ">" .. row[i] end
+end
+
+-- Returns the kind of the value at `at`, its number (the size of a string or a table), and the position after its head.
+-- An undecided table is an empty map with a long head (src/state/state.h).
+local function head(bytes, at)
+  local first = byte(bytes, at)
+  local number = NUMBERS[first]
+  if number then return KINDS[first], number, at + 1 end
+  number, at = unpack(FORMATS[first], bytes, at + 1)
+  return first == 0xde and number == 0 and "undecided" or KINDS[first], number, at
+end
+
+-- ---- JSON ----
+
+-- Might the JSON of a node (src/protocol/http/json.h) be inexact? It writes integer keys as text, an undecided table as
+-- {}, and a map with the key $bytes as if it were bytes. Parsers refuse NUL in a key.
+local function may_be_inexact(text)
+  return find(text, '"$', 1, true) or find(text, "{}", 1, true) or find(text, "\\u0000", 1, true) or
+    find(text, '"%-?%d+":')
+end
+
+-- Returns the value at `at` as exact JSON, and the position after it. Returns nil if it has more than so many levels.
+local function convert(bytes, at, levels)
+  local kind, count, after = head(bytes, at)
+  if kind == "undecided" then return UNDECIDED, after end
+  if kind ~= "map" and kind ~= "array" then return to_json(bytes, at, math.maxinteger) end
+  if levels == 0 then return nil end
+  local parts, is_plain = {}, true
+  for i = 1, kind == "map" and 2 * count or count do
+    parts[i], after = convert(bytes, after, levels - 1)
+    if not after then return nil end
+  end
+  if kind == "array" then return "[" .. concat(parts, ",") .. "]", after end
+  for i = 1, 2 * count, 2 do
+    if byte(parts[i]) ~= QUOTE or find(parts[i], "\\u0000", 1, true) then is_plain = false end
+  end
+  if count == 1 and byte(parts[1], 2) == DOLLAR then is_plain = false end
+  local between = is_plain and ":" or ","
+  for i = 1, count do parts[i] = parts[2 * i - 1] .. between .. parts[2 * i] end
+  if is_plain then return "{" .. concat(parts, ",", 1, count) .. "}", after end
+  return '{"$pairs":[[' .. concat(parts, "],[", 1, count) .. "]]}", after
+end
+
+-- ---- the stream: these methods run in a coroutine, which yields for more data ----
+
+local writer = {}
+writer.__index = writer
+
+-- Makes so many bytes available from self.at on, or all that are left.
+function writer:need(count)
+  local have = #self.bytes - self.at + 1
+  if have >= count or self.ended then return end
+  local pieces = { sub(self.bytes, self.at) }
+  while have < count and not self.ended do
+    local piece = coroutine.yield()
+    pieces[#pieces + 1], have, self.ended = piece, have + #(piece or ""), not piece
+  end
+  self.bytes, self.at = concat(pieces), 1
+end
+
+-- Reads the head of the next value. Returns its kind and its number; of a string, its bytes.
+function writer:next()
+  self:need(HEAD_BYTES)
+  local kind, number, at = head(self.bytes, self.at)
+  self.at = at
+  if kind ~= "string" then return kind, number end
+  self:need(number)
+  self.at = self.at + number
+  return kind, sub(self.bytes, self.at - number, self.at - 1)
+end
+
+function writer:skip(count)
+  while count > 0 do
+    local kind, number = self:next()
+    count = count - 1 + (kind == "map" and 2 * number or kind == "array" and number or 0)
+  end
+end
+
+-- Reads the next value, which is not a table, and returns it as JSON.
+function writer:scalar()
+  self:need(HEAD_BYTES)
+  local kind, size = head(self.bytes, self.at)
+  if kind == "string" then self:need(HEAD_BYTES + size) end
+  local text
+  text, self.at = convert(self.bytes, self.at, 0)
+  return text
+end
+
+-- Returns key number `i` of a table as JSON.
+function writer:key(kind, i) return kind == "array" and tostring(i) or self:scalar() end
+
+function writer:flush()
+  self.write(concat(self.lines))
+  self.lines = {}
+end
+
+function writer:line(path, name, text)
+  self.lines[#self.lines + 1] = '{"path":[' .. path .. '],"' .. name .. '":' .. text .. "}\n"
+  self.counts[name] = self.counts[name] + 1
+  if #self.lines == LINES_HELD or #text > LINE_BYTES // 16 then self:flush() end
+end
+
+local function joined(path, key) return path == "" and key or path .. "," .. key end
+
+-- Writes the next value. `path` has its keys as JSON, with commas between them. So many `split_levels` of tables get a
+-- line for each key, however small they are.
+function writer:value(path, split_levels)
+  self:need(LINE_BYTES)
+  if split_levels <= 0 then
+    local text, after = to_json(self.bytes, self.at, LINE_BYTES)
+    if text and may_be_inexact(text) then text, after = convert(self.bytes, self.at, LINE_LEVELS) end
+    if text then
+      self.at = after
+      return self:line(path, "value", text)
+    end
+  end
+  local kind, count, after = head(self.bytes, self.at)
+  if kind ~= "map" and kind ~= "array" then
+    local text = self:scalar()
+    return path ~= "" and self:line(path, "value", text)
+  end
+  self.at = after
+  if path ~= "" then self:line(path, "value", kind == "map" and "{}" or "[]") end
+  for i = 1, count do
+    self:value(joined(path, self:key(kind, i)), split_levels - 1)
+  end
+end
+
+-- Writes the wanted table, which is `depth` levels below the next value, and skips everything else.
+function writer:find(path, depth)
+  if depth > #self.wanted then return self:value(path, path == "" and 2 or 1) end
+  local kind, number = self:next()
+  for i = 1, (kind == "map" or kind == "array") and number or 0 do
+    local key = self:key(kind, i)
+    if key == self.wanted[depth] then self:find(joined(path, key), depth + 1) else self:skip(1) end
+  end
+end
+
+-- The times of the expiries depend on the shift, which follows them. So they wait in a temporary file.
+function writer:system_root()
+  local function check(done, why) return done or fail("io_error", "a temporary file cannot be written: %s", why) end
+  local held <close>, shift = check(io.tmpfile()), 0
+  local prefix = concat(self.wanted, ",") .. (self.wanted[1] and "," or "")
+  for part = 1, select(2, self:next()) do
+    local kind, count = self:next()
+    if part == TIMERS then self.counts.timers = count end
+    if part == SHIFT then shift = count end
+    if part ~= EXPIRIES and kind == "map" then self:skip(2 * count) end
+    for _ = 1, part == EXPIRIES and count or 0 do
+      local keys, path, at = select(2, self:next()), "", 1
+      while at <= #keys do
+        local key, after = to_json(keys, at, #keys)
+        path, at = path .. key .. ",", after
+      end
+      local _, time = self:next()
+      if sub(path, 1, #prefix) == prefix then check(held:write(time, " ", sub(path, 1, -2), "\n")) end
+    end
+  end
+  check(held:flush())
+  held:seek "set"
+  for line in held:lines() do
+    local time, path = line:match "^(%d+) (.*)"
+    self:line(path, "expires", tostring(math.max(tonumber(time) - shift, 0)))
+  end
+end
+
+function writer:run()
+  self:skip(2)
+  self:need(1)
+  if self.at > #self.bytes then fail("script_error", "the cluster has no state, because its app did not load") end
+  local has_system_root = byte(self.bytes, self.at) == 0xc3
+  if has_system_root then self:skip(1) end
+  self:find("", 1)
+  if has_system_root then self:system_root() end
+  self:flush()
+end
+
+-- Returns a function that takes the data piece by piece, and nil at its end; and the counts { value, expires, timers },
+-- which are complete then. The first two count lines. `keys` is the path of the table to write, and write(text) gets
+-- the lines.
+function M.new(keys, write)
+  local self = setmetatable({ bytes = "", at = 1, wanted = {}, lines = {}, write = write,
+    counts = { value = 0, expires = 0, timers = 0 } }, writer)
+  for i, key in ipairs(keys) do self.wanted[i] = printer.json(key) end
+  local thread = coroutine.create(writer.run)
+  local function feed(piece)
+    if coroutine.status(thread) == "dead" then return end
+    local fine, err = coroutine.resume(thread, piece)
+    if not fine then error(err, 0) end
+  end
+  feed(self)
+  return feed, self.counts
+end
+
+return M

@@ -1,0 +1,33 @@
+-- How the prompt and the process that runs its nodes talk: through files in a private folder. One process appends lines
+-- to a file, and the other reads them.
+--
+--   requests   from the prompt: a name and the ids of nodes, as in "kill n2"
+--   replies    to the prompt, one for each request: "done TEXT" or "failed TEXT"
+--   news       to the prompt: lines that it shows
+local mailbox = {}
+mailbox.__index = mailbox
+
+-- Opens the files in a folder. Each is a field that has the file for writing.
+function mailbox.open(folder)
+  local self = setmetatable({ readers = {}, begun = {} }, mailbox)
+  for _, name in ipairs { "requests", "replies", "news" } do
+    self[name] = assert(io.open(folder .. "/" .. name, "a"))
+    self.readers[name], self.begun[name] = assert(io.open(folder .. "/" .. name)), ""
+  end
+  return self
+end
+
+function mailbox:send(name, line) assert(assert(self[name]:write(line, "\n")):flush()) end
+
+-- Returns the next complete line of a file, or nil if there is none yet.
+function mailbox:receive(name)
+  local text = self.begun[name] .. (self.readers[name]:read "L" or "")
+  local is_complete = text:sub(-1) == "\n"
+  self.begun[name] = is_complete and "" or text
+  return is_complete and text:sub(1, -2) or nil
+end
+
+-- Iterates over the lines of a file that have arrived.
+function mailbox:lines(name) return function() return self:receive(name) end end
+
+return mailbox

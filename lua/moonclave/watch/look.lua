@@ -1,0 +1,133 @@
+-- Looks into a call that has stopped in a listener (calls.lua). Each look runs in a child process, on that process's
+-- copy of the state machine. So an expression may call any function, and still changes nothing, not even the budget.
+--
+-- Each function takes a frame, and raises { code, message }. Tables come back as copies, which are cut where they are
+-- large. What cannot be copied is a table that prints itself.
+local channel = require "moonclave.channel"
+local core = require "moonclave.simcore"
+local fail = require "moonclave.cli.cluster".fail
+local fsm = require "moonclave.fsm"
+local tty = require "moonclave.tty"
+local workers = require "moonclave.workers"
+
+local M = {}
+
+local LIMIT_S = 10
+
+-- This function is dumped and runs in the state machine, with its globals. So it must have no other upvalues.
+-- It returns { names, values } or { problem }. A table becomes { keys, values, more } or { text }.
+local function inside(request, debug, state, ctx)
+  local level = 1
+  while debug.getinfo(level + request.depth, "") do level = level + 1 end
+  local info, names, values, varargs = debug.getinfo(level, "fr"), {}, {}, { n = 0 }
+  local scope, copies_left = { state = { state }, ctx = { ctx } }, 5000
+
+  local function copy(value, depth)
+    if type(value) == "function" then
+      local place = debug.getinfo(value, "S")
+      return { text = place.what == "C" and "function" or "function " .. place.short_src .. ":" .. place.linedefined }
+    end
+    if value == nil then return { text = "nil" } end
+    if type(value) ~= "table" then return value end
+    if rawequal(value, ctx) then value = { index = ctx.index, term = ctx.term, time = ctx.time } end
+    if not pcall(pairs, value) then return { text = "{ keys without an order }" } end
+    local made = { keys = {}, values = {}, more = 0 }
+    for key, item in pairs(value) do
+      if depth == 0 or copies_left <= 0 and #made.keys == 0 then return { text = "{ ... }" } end
+      if #made.keys < request.items and copies_left > 0 then
+        local at = #made.keys + 1
+        copies_left, made.keys[at] = copies_left - 1, copy(key, 0)
+        made.values[at] = copy(item, depth - 1)
+      else
+        made.more = made.more + 1
+      end
+    end
+    return made
+  end
+  local function answer(...)
+    for i = 1, select("#", ...) do values[#values + 1] = copy((select(i, ...)), request.levels) end
+    return { names = names, values = values }
+  end
+
+  if request.returned then
+    for i = 1, info.ntransfer do answer((select(2, debug.getlocal(level, info.ftransfer + i - 1)))) end
+    return answer()
+  end
+  for i = 1, math.huge do
+    local name, value = debug.getupvalue(info.func, i)
+    if not name then break end
+    scope[name] = { value }
+  end
+  for i = 1, math.huge do
+    local name, value = debug.getlocal(level, i)
+    if not name or name == "(temporary)" then break end
+    if name ~= "(for state)" then names[#names + 1], scope[name] = name, { value } end
+    if name ~= "(for state)" and not request.text then answer(value) end
+  end
+  while debug.getlocal(level, -varargs.n - 1) do
+    varargs.n = varargs.n + 1
+    varargs[varargs.n] = select(2, debug.getlocal(level, -varargs.n))
+  end
+  if not request.text then
+    if varargs.n == 0 then return answer() end
+    names[#names + 1], varargs.n = "...", nil
+    return answer(varargs)
+  end
+
+  local chunk, problem = load("return " .. request.text, "=expression", "t", setmetatable({}, {
+    __index = function(_, name)
+      if scope[name] then return scope[name][1] end
+      local fine, value = pcall(function() return (scope._ENV and scope._ENV[1] or _G)[name] end)
+      if fine and value ~= nil then return value end
+      error("there is no variable " .. name .. " here; a function sees only those outer locals that it uses", 0)
+    end,
+  }))
+  if not chunk then return { problem = "this is not a command or an expression (see `help`): " .. problem } end
+  local fine, result = pcall(function() return answer(chunk(table.unpack(varargs, 1, varargs.n))) end)
+  return fine and result or { problem = tostring(type(result) == "table" and result.message or result) }
+end
+
+local function shown_as(text) return setmetatable({}, { __tostring = function() return text end }) end
+
+local function rebuilt(value)
+  if type(value) ~= "table" or value == channel.null then return value end
+  if value.text then return shown_as(value.text) end
+  local t = { ["..."] = value.more > 0 and shown_as(value.more .. " more") or nil }
+  for i, key in ipairs(value.keys) do t[rebuilt(key)] = rebuilt(value.values[i]) end
+  return t
+end
+
+-- Returns the answer's bytes, or nil and the reason. However this function ends, it leaves no child.
+local function run_in_child(request)
+  local child = workers.start(function(send) send(core.pack(fsm.inside(string.dump(inside), request))) end)
+  local _ <close> = setmetatable({}, { __close = function() child:kill() end })
+  local deadline = channel.clock() + LIMIT_S
+  while channel.clock() < deadline do
+    workers.wait({ child }, 0.2)
+    local ending = child:ended()
+    if ending then return child:take(), ending.output end
+  end
+  return nil, ("it was stopped after %d seconds"):format(LIMIT_S)
+end
+
+local function ask(frame, request)
+  request.depth = frame.depth
+  local waited, bytes, why = tty.interruptible(run_in_child, request)
+  if not waited then fail("usage", "%s", bytes == tty.interrupted and "cancelled" or bytes) end
+  if not bytes then fail("usage", "the expression has no value: %s", why) end
+  local answer = core.unpack(bytes)
+  if answer.problem then fail("usage", "%s", (answer.problem:gsub("expression:1: ", ""))) end
+  for i, value in ipairs(answer.values) do answer.values[i] = rebuilt(value) end
+  return answer.values, answer.names
+end
+
+-- Returns the list of an expression's values.
+function M.evaluate(frame, text) return (ask(frame, { text = text, levels = 6, items = 100 })) end
+
+-- Returns the values and the names of the local variables, in the order of their declaration.
+function M.locals(frame, levels, items) return ask(frame, { levels = levels, items = items }) end
+
+-- Returns the list of the values that the frame is returning. Call it in a listener's `leave`.
+function M.returned(frame) return (ask(frame, { returned = true, levels = 2, items = 10 })) end
+
+return M

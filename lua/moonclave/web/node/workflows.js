@@ -1,0 +1,139 @@
+// The workflows of moonclave.workflows: a page of the list, or one workflow. The parts of the address are the module's
+// name, a status or "all", and an id. The section asks once a second: a live query would replay the listed workflows
+// after each command, and take one of the browser's six connections.
+import { suggest } from "./app.js";
+import { $, badge, clock, coloured, counted, facts, h, link, number, show } from "./dom.js";
+import { ask, sleep } from "./http.js";
+
+const SHOWN = 20000, FOLDED = 160; // characters of a value
+const TONES = { running: "accent", undoing: "warn", parked: "bad", done: "good", failed: "bad", cancelled: "soft" };
+let lines, module, status; // `lines` has the source text by "FILE:LINE"
+let listed, prefix, trail, latest; // `trail` has the `after` of each page up to the shown one
+let refresh; // asks once, and returns whether to ask again
+
+const query = (name, body) => ask(`/v1/query/${module}.${name}`, body, { ms: 10000 });
+const time = ms => `${new Date(ms).toLocaleDateString("sv")} ${clock(ms)}`;
+const title = step => step.name ? `${step.kind} ${JSON.stringify(step.name)}` : step.kind;
+const statusOf = run => [badge(TONES[run.status], run.status), run.cancelling && [" ", badge("warn", "cancelling")]];
+
+function json(value, indent) {
+  const text = JSON.stringify(value, null, indent);
+  return [coloured(text.slice(0, SHOWN)), text.length > SHOWN && " … the rest is not shown"];
+}
+
+function position(wait) {
+  const at = wait.line && `${wait.file}:${wait.line}`;
+  const notes = [at, wait.due && `until ${time(wait.due)}`,
+    wait.key && (wait.leased ? `a worker has attempt ${wait.attempt}` : `attempt ${wait.attempt + 1} has not begun`)];
+  return h("div", {}, h("code", {}, lines[at] ?? title(wait)), h("small", {}, notes.filter(Boolean).join(" · ")),
+    wait.failure && h("p.warn", {}, `Last failure: ${wait.failure}`));
+}
+
+// ---- the list ----
+
+const row = run => h("tr", {}, h("td", {}, h("a", { href: link("workflows", module, status, run.id) }, run.id)),
+  h("td.wide", {}, run.name), h("td", {}, statusOf(run)),
+  h("td", {}, run.problem ? h("code.bad", {}, run.problem) : run.waits.map(position)),
+  h("td.wide", {}, h("time", {}, time(run.started))));
+
+function offer(button, pages) {
+  button.ariaDisabled = !pages; // `disabled` would drop the keyboard's focus
+  button.onclick = () => pages && (trail = pages, refresh());
+}
+
+function showList([counts, page], modules) {
+  const all = Object.keys(TONES).reduce((sum, name) => sum + counts[name], 0);
+  const tab = (text, current, ...to) => h("a", { href: link("workflows", ...to), "aria-current": current }, text);
+  show($("statuses"), modules.length > 1 && modules.map(name => tab(h("b", {}, name), name === module, name)),
+    ["all", ...Object.keys(TONES)]
+      .map(name => tab(`${name} ${number(counts[name] ?? all)}`, name === status, module, name)));
+  show($("listed"), page.workflows.length > 0 ? `Page ${trail.length}, in the order of the ids.` : "None.",
+    ` ${counted(counts.calls, "open call")}, ${number(counts.queued)} queued.`);
+  show($("runs"), page.workflows.map(row));
+  offer($("earlier"), trail.length > 1 && trail.slice(0, -1));
+  offer($("later"), page.after && [...trail, page.after]);
+}
+
+// ---- one workflow ----
+
+function stepRow(step, wait) {
+  const [tone, state] = step.failed ? ["bad", "failed"] : step.error ? ["bad", "refused"]
+    : step.dropped ? ["soft", "dropped"]
+    : step.done ? ["good", "done"] : wait || step.kind !== "undo" ? ["accent", "waits"] : ["soft", "registered"];
+  const value = step.error ?? step.result ?? step.input, text = JSON.stringify(value);
+  return h("tr", {}, h("td.soft", {}, step.place), h("td", {}, title(step)), h("td", {}, badge(tone, state)),
+    h("td.wide", {}, text && (text.length <= FOLDED ? h("code", {}, json(value))
+      : h("details", {}, h("summary", {}, text.slice(0, 60), "…"), h("code", {}, json(value))))));
+}
+
+function showRun(run) {
+  const commands = run.status === "done" ? [] : run.ended ? ["retry"] : ["signal", "cancel", "retry"];
+  const part = (name, ...body) => h("div", {}, h("small", {}, name), body);
+  $("run").onclick = () => { // the links lead to the commands' forms
+    for (const name of commands) suggest(`${module}.${name}`, "id", run.id);
+    suggest(`${module}.signal`, "name", run.waits.find(wait => wait.kind === "wait")?.name ?? "");
+  };
+  show($("run"), h("a", { href: link("workflows", module, status) }, "Back to the list"),
+    h("div.card.padded", {},
+      h("div.row", {}, h("h2", {}, run.id), statusOf(run), commands.map(name =>
+        h("a", { href: link("app", "command", `${module}.${name}`) }, name[0].toUpperCase(), name.slice(1), "…"))),
+      h("dl", {}, facts({ Workflow: run.name, Version: run.version, Started: time(run.started),
+        ...run.ended && { Ended: time(run.ended) }, ...run.unread && { "Unread signals": run.unread } })),
+      run.problem && part("Problem", h("pre.bad", {}, run.problem, run.traceback && `\n${run.traceback}`)),
+      run.waits.length > 0 && part("Waits at", run.waits.map(position)),
+      Object.entries({ Input: run.input, Result: run.result, Error: run.error, "Unread signals": run.signals[0] &&
+        run.signals }).map(([name, value]) => value !== undefined && part(name, h("pre", {}, json(value, 2))))),
+    h("div.card", {}, h("div.head", {}, h("h2", {}, "Steps"),
+      run.status === "done" && h("small", {}, "A workflow that is done keeps no steps.")),
+    run.steps.length > 0 && h("table", {},
+      h("thead", {}, h("tr", {}, h("th", {}, "Place"), h("th", {}, "Step"), h("th", {}, "State"),
+        h("th.wide", {}, "Value"))),
+      h("tbody", {}, run.steps.map(step => stepRow(step, run.waits.some(wait => wait.place === step.place)))))));
+}
+
+// ---- the section ----
+
+export async function open([name, wanted, id], signal) {
+  const complain = error => show($("trouble"), h("span.bad", {}, error.message));
+  const inside = $("workflows").contains(document.activeElement);
+  $("listing").hidden = id !== undefined || !listed;
+  $("run").hidden = id === undefined;
+  show($("run"));
+  show($("trouble"));
+  if (inside && id !== undefined) $("run").focus();
+  const app = await ask("/v1/app").catch(complain);
+  if (!app || signal.aborted) return;
+  if (!app.workflows) {
+    $("listing").hidden = true;
+    return show($("trouble"), "The app uses no ", h("a", { href: "/ui/docs/workflows" }, "workflows"), ".");
+  }
+  const { modules } = app.workflows;
+  lines = app.workflows.lines;
+  module = modules.includes(name) ? name : modules[0];
+  status = Object.hasOwn(TONES, wanted) ? wanted : "all";
+  if (listed !== link(module, status)) [listed, trail] = [link(module, status), [undefined]];
+  $("listing").hidden = id !== undefined;
+
+  refresh = async () => {
+    const mine = latest = {}, isCurrent = () => latest === mine && !signal.aborted;
+    try {
+      const answer = await (id !== undefined ? query("get", { id }) : Promise.all([query("counts", {}),
+        query("list", { status: status === "all" ? undefined : status, prefix, after: trail.at(-1) })]));
+      if (!isCurrent()) return true;
+      show($("trouble"));
+      (id !== undefined ? showRun : showList)(answer, modules);
+    } catch (error) {
+      if (isCurrent()) complain(error);
+      return error.status !== 401 && error.status !== 403;
+    }
+    return true;
+  };
+  while (!signal.aborted && (document.hidden || await refresh())) await sleep(1000);
+}
+
+$("search").onsubmit = event => {
+  event.preventDefault();
+  prefix = new FormData(event.target).get("prefix");
+  trail = [undefined];
+  refresh();
+};

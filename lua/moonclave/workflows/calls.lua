@@ -1,0 +1,175 @@
+-- Outside calls: their queues, limits, leases and retries.
+--
+--   state.calls[key]                     a call. It is queued (`ticket`), leased (`leased`), or pauses before a retry
+--   state.lanes[key(action, group)]      counts the calls that share limits; it exists only while it has any
+--   state.queue[lane .. key(ticket)]     the keys of the queued calls, oldest first
+--   state.ready[key(action, ticket)]     the lanes from which a worker may take a call now
+--
+-- Tickets only grow. A lane gets a new one after each call that is taken from it, so the groups take turns.
+-- `world` has the module's state, ctx and options (init.lua).
+local options = require "moonclave.workflows.options"
+local sha256 = require "moonclave.sha256"
+local values = require "moonclave.workflows.values"
+
+local M = {}
+
+local PAUSE_MS_MAX = 60000
+local BATCH_BYTES = 1 << 20 -- a worker gets no further call after inputs of this size
+
+-- ---- lanes ----
+
+local function next_ticket(state)
+  state.tickets = state.tickets + 1
+  return state.tickets
+end
+
+---Lists a lane as ready if it has a queued call, and its limits allow one more. Call it after each change of the lane.
+function M.review(world, name)
+  local state = world.state
+  local lane = state.lanes[name]
+  local limits = options.of_action(world.options, lane.action)
+  local is_ready = lane.queued > 0 and lane.leased < limits.concurrency and lane.recent < (limits.rate or math.huge)
+  if is_ready and not lane.ticket then
+    lane.ticket = next_ticket(state)
+    state.ready[key(lane.action, lane.ticket)] = name
+  elseif lane.ticket and not is_ready then
+    state.ready[key(lane.action, lane.ticket)], lane.ticket = nil, nil
+  end
+  if lane.queued + lane.leased + lane.recent == 0 then state.lanes[name] = nil end
+end
+
+---Takes one from a lane's count: "queued", "leased", or "recent" for the calls that count for its rate.
+function M.count_down(world, name, field)
+  local lane = world.state.lanes[name]
+  lane[field] = lane[field] - 1
+  M.review(world, name)
+end
+
+local function enqueue(world, call_key, call)
+  local state, name = world.state, call.lane
+  if not state.lanes[name] then state.lanes[name] = { action = unkey(name), queued = 0, leased = 0, recent = 0 } end
+  local lane = state.lanes[name]
+  call.ticket, call.timer, lane.queued = next_ticket(state), nil, lane.queued + 1
+  state.queue[name .. key(call.ticket)] = call_key
+  M.review(world, name)
+end
+
+-- ---- for workflows ----
+
+---Returns the key of a step's call. It depends on nothing that happens after the workflow's start, so it is also the
+---same if the call is made again after a backup was restored.
+function M.key(world, run, step)
+  return sha256.hex(key(world.ctx.name, run.id, run.started, run.round, step.place)):sub(1, 32)
+end
+
+---Queues the call of a step. `input` is JSON text, and `given` has the options of the call.
+function M.add(world, run, step, input, given)
+  local call_key = M.key(world, run, step)
+  local call = { id = run.id, place = step.place, lane = key(step.name, given.group or ""), input = input, attempt = 0,
+    tries = given.tries, lease_ms = given.lease_ms, retry_ms = given.retry_ms }
+  enqueue(world, call_key, call)
+  world.state.calls[call_key] = call
+end
+
+---Has a worker ever taken the call? A call that no longer exists was answered.
+function M.has_begun(world, call_key)
+  local call = world.state.calls[call_key]
+  return not call or call.attempt > 0
+end
+
+---Gives up a call. If a worker has it, the call counts for its limits until that attempt ends.
+function M.drop(world, call_key)
+  local call = world.state.calls[call_key]
+  if not call then return end
+  call.dropped = true
+  if call.leased then return end
+  world.state.calls[call_key] = nil
+  world.ctx.cancel(call.timer)
+  if not call.ticket then return end
+  world.state.queue[call.lane .. key(call.ticket)] = nil
+  M.count_down(world, call.lane, "queued")
+end
+
+---Ends the pause before a call's next attempt, if there is one.
+function M.end_pause(world, call_key)
+  local call = world.state.calls[call_key]
+  if not call or call.leased or call.ticket then return end
+  world.ctx.cancel(call.timer)
+  enqueue(world, call_key, call)
+end
+
+-- ---- for workers ----
+
+---Returns the key in state.ready of the action's lane whose turn it is, and the lane's name; or nil.
+function M.first_ready(state, action) return range(state.ready, { prefix = key(action) })() end
+
+---Starts or renews the lease of a call. Returns its length: that of the call's options, or `lease_ms_max`.
+function M.lease(world, call_key, lease_ms_max)
+  local call, ctx = world.state.calls[call_key], world.ctx
+  local lease_ms = call.lease_ms or options.of_action(world.options, (unkey(call.lane))).lease_ms
+  lease_ms = math.min(lease_ms, lease_ms_max or lease_ms)
+  ctx.cancel(call.timer)
+  call.leased, call.timer = true, ctx.after(lease_ms, "end_lease", call_key)
+  return lease_ms
+end
+
+-- Returns the action's next call as a worker gets it, and the size of its input; or nil.
+local function take_one(world, action, lease_ms_max)
+  local state = world.state
+  local position, name = M.first_ready(state, action)
+  if not name then return nil end
+  local lane, queued, call_key = state.lanes[name], range(state.queue, { prefix = name })()
+  local call, limits = state.calls[call_key], options.of_action(world.options, action)
+  state.ready[position], state.queue[queued], lane.ticket, call.ticket = nil, nil, nil, nil
+  lane.leased, call.attempt = lane.leased + 1, call.attempt + 1
+  if limits.rate then
+    lane.recent = lane.recent + 1
+    world.ctx.after(limits.per_ms, "end_period", name)
+  end
+  M.count_down(world, name, "queued")
+  return { key = call_key, attempt = call.attempt, action = action, id = call.id, input = values.decode(call.input),
+    lease_ms = M.lease(world, call_key, lease_ms_max) }, #(call.input or "")
+end
+
+---Leases up to `limit` calls, from each of the actions in turn. Returns them, and whether more may be ready.
+function M.take(world, actions, limit, lease_ms_max)
+  local taken, bytes, turns = {}, 0, copy(actions)
+  local turn = world.ctx.random(math.max(#turns, 1)) -- so that a small limit does not always favour the first action
+  while turns[1] and #taken < limit and bytes < BATCH_BYTES do
+    turn = turn % #turns + 1
+    local call, size = take_one(world, turns[turn], lease_ms_max)
+    if call then
+      taken[#taken + 1], bytes = call, bytes + size
+    else
+      table.remove(turns, turn)
+      turn = turn - 1
+    end
+  end
+  return taken, turns[1] ~= nil
+end
+
+---Ends the attempt of a leased call. `outcome` has `result` or `error` as JSON text, or `failure`, which says why the
+---attempt has failed. If that ends the call and its workflow waits for it, returns the event for the workflow.
+function M.finish(world, call_key, outcome)
+  local call, ctx, failure = world.state.calls[call_key], world.ctx, outcome.failure
+  ctx.cancel(call.timer)
+  M.count_down(world, call.lane, "leased")
+  if failure and not call.dropped then
+    local action = unkey(call.lane)
+    local limits = options.of_action(world.options, action)
+    failure = values.cut(failure)
+    if call.attempt < (call.tries or limits.tries) then
+      local first_ms = call.retry_ms or limits.retry_ms
+      local pause_ms = math.min(first_ms << math.min(call.attempt - 1, 15), math.max(first_ms, PAUSE_MS_MAX))
+      call.leased, call.failure = nil, failure
+      call.timer = ctx.after(pause_ms + ctx.random(0, pause_ms // 4), "end_pause", call_key)
+      return nil
+    end
+    outcome = { error = values.encode { code = "call_failed",
+      message = ("the last of %d attempts of %s failed: %s"):format(call.attempt, action, failure) } }
+  end
+  world.state.calls[call_key] = nil
+  return not call.dropped and { place = call.place, result = outcome.result, error = outcome.error } or nil
+end
+
+return M

@@ -1,0 +1,185 @@
+-- The module's commands. Each takes `world` (init.lua) and its arguments. guide/workflows.md describes them.
+local calls = require "moonclave.workflows.calls"
+local journal = require "moonclave.workflows.journal"
+local runs = require "moonclave.workflows.runs"
+local values = require "moonclave.workflows.values"
+
+local clients, timers = {}, {}
+
+local SIGNALS_MAX = 100 -- that wait for one workflow
+local UNPARK_BATCH = 100
+
+local function refuse(code, format, ...) error { code = code, message = format:format(...) } end
+
+local function encode(value, what)
+  local text, wrong, code = values.encode(value)
+  if wrong then refuse(code, "%s %s", what, wrong) end
+  return text
+end
+
+local function find_open(world, id)
+  local run = runs.get(world.state, id)
+  if run.ended then refuse("ended", "the workflow %s has ended (%s)", id, run.status) end
+  return run
+end
+
+local reply = runs.show_outcome
+
+-- A parked workflow keeps its events for later.
+local function notify(world, run, event, wake)
+  runs.post(world.state, run.id, event)
+  return run.status == "parked" and run or wake(world, run)
+end
+
+-- ---- for clients ----
+
+function clients.start(world, command)
+  local id, name = command.id, command.name
+  if not world.define[name] then refuse("bad_request", "the app defines no workflow %s", name) end
+  local other = runs.find(world.state, id)
+  if other then
+    error { code = "already_started", workflow = reply(other),
+      message = ("the workflow %s was started before (%s): follow it, or take another id"):format(id, other.status) }
+  end
+  local run = { id = id, name = name, status = "running", version = world.versions[name] or 1, round = 1,
+    started = world.ctx.time, input = encode(command.input, "the input") }
+  world.state.runs.running[id] = run
+  return reply(runs.wake(world, run))
+end
+
+-- A signal for which the workflow waits is read at once, so it needs no room.
+local function has_room(world, run, name)
+  if count(world.state.events, { prefix = key(run.id) }) < SIGNALS_MAX then return true end
+  for _, step in ipairs(run.status == "running" and not run.guard and journal.decode(run.steps) or {}) do
+    if step.kind == "wait" and step.name == name and journal.is_pending(step) then return true end
+  end
+  return false
+end
+
+function clients.signal(world, command)
+  local run = find_open(world, command.id)
+  if run.error then refuse("ended", "the workflow %s is undoing its steps, and takes no signals", run.id) end
+  if not has_room(world, run, command.name) then
+    refuse("overloaded", "the workflow %s has %d unread signals: send this one later", run.id, SIGNALS_MAX)
+  end
+  local event = { signal = command.name, result = encode(command.value, "the value") or "true" }
+  return reply(notify(world, run, event, runs.wake))
+end
+
+function clients.cancel(world, command)
+  local run = find_open(world, command.id)
+  if run.error then return reply(run) end
+  run.cancel = command.force and "force" or run.cancel or "wait"
+  return reply(runs.wake(world, run))
+end
+
+local function skip_undo(world, run)
+  if not run.error or run.ended or world.state.busy then
+    refuse("conflict", "the workflow %s is not waiting for an undo: leave out skip", run.id)
+  end
+  local steps = journal.decode(run.steps)
+  for i = #steps, 1, -1 do
+    local step = steps[i]
+    if step.kind == "undo" and not step.done and not step.dropped then
+      calls.drop(world, calls.key(world, run, step))
+      step.dropped = true
+      return runs.save(run, steps)
+    end
+  end
+end
+
+function clients.retry(world, command)
+  local run = runs.get(world.state, command.id)
+  if run.status == "done" then refuse("ended", "the workflow %s is done: start another", run.id) end
+  if command.skip then skip_undo(world, run) end
+  if run.ended then run = runs.begin_again(world, run, run.input) end
+  for _, step in ipairs(journal.decode(run.steps)) do
+    if journal.is_pending(step) then calls.end_pause(world, calls.key(world, run, step)) end
+  end
+  return reply(runs.wake(world, run))
+end
+
+-- ---- for workers ----
+
+-- If a wake-up spends the budget of `work`, the whole batch of answers is lost. So the workflows of later attempts are
+-- woken in their own transactions: the one at fault is then parked, and the others go on.
+local function finish(world, call_key, outcome, is_careful)
+  local call = world.state.calls[call_key]
+  local id, wake = call.id, (is_careful or call.attempt > 1) and runs.wake_later or runs.wake
+  local event = calls.finish(world, call_key, outcome)
+  if event then notify(world, runs.find(world.state, id), event, wake) end
+end
+
+-- Returns the code and the message of an error if the answer is rejected.
+local function accept(world, answer, command)
+  local call, given = world.state.calls[answer.key], 0
+  if not call or call.dropped and answer.renew then
+    return "call_ended", "the call was answered before, or its workflow no longer waits for it"
+  end
+  if not call.leased or call.attempt ~= answer.attempt then
+    return "lease_ended", "the attempt was answered before, or its lease has ended: the call goes on with the same key"
+  end
+  for _, field in ipairs { "result", "error", "failure", "renew" } do
+    if answer[field] and answer[field] ~= null then given = given + 1 end
+  end
+  if given > 1 or answer.error and not values.is_refusal(answer.error) then
+    return "bad_request", "an answer has at most one of result, error (with a code), failure and renew"
+  end
+  if answer.renew then
+    calls.lease(world, answer.key, command.lease_ms)
+    return nil
+  end
+  local field = answer.error and "error" or "result"
+  local text, wrong, code = values.encode(answer[field])
+  wrong = wrong and ("the %s %s"):format(field, wrong)
+  finish(world, answer.key, { [field] = text, failure = wrong or answer.failure }, command.careful)
+  return code, wrong
+end
+
+function clients.work(world, command)
+  local rejected = {}
+  for _, answer in ipairs(command.answers or {}) do
+    local code, message = accept(world, answer, command)
+    if code then rejected[#rejected + 1] = { key = answer.key, code = code, message = message } end
+  end
+  local taken, more = calls.take(world, command.actions or {}, command.take, command.lease_ms)
+  return { calls = taken, more = more, rejected = rejected }
+end
+
+-- ---- for timers ----
+
+function timers.wake(world, id)
+  local run = runs.find(world.state, id)
+  if run and not run.ended then runs.wake_now(world, run) end
+end
+
+function timers.guard(world, id)
+  local run = runs.find(world.state, id)
+  if not run or run.guard ~= world.ctx.timer then return end
+  run.guard = nil
+  if run.ended then return end
+  runs.park(world, run, { message = "its wake-up exceeded a limit of commands: see timer_failed in the node's log" })
+end
+
+function timers.unpark(world, page)
+  local last
+  for id, run in range(world.state.runs.parked, { after = page.after, limit = UNPARK_BATCH }) do
+    runs.wake_later(world, run)
+    last = id
+  end
+  if last then world.ctx.after(0, "unpark", { after = last }) end
+end
+
+function timers.end_wait(world, step)
+  notify(world, runs.find(world.state, step[1]), { place = step[2] }, runs.wake_later)
+end
+
+function timers.end_lease(world, call_key)
+  finish(world, call_key, { failure = "no worker answered within the lease" }, true)
+end
+
+timers.end_pause = calls.end_pause
+
+function timers.end_period(world, lane) calls.count_down(world, lane, "recent") end
+
+return { clients = clients, timers = timers }

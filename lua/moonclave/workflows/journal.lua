@@ -1,0 +1,64 @@
+-- A workflow's journal: the list of its steps, in the order in which they were first reached. The state holds it as one
+-- string, which takes far less memory than tables, and is read much faster than JSON.
+--
+--   kind, name         the method of `flow`, and its first argument if that is a name
+--   place              "3" is the third step, and "3.2.1" the first step in the second branch of that
+--   done, dropped      it has its `result` or `error`; it will never be done
+--   due, timer         of a sleep, or of a wait with a timeout
+--   decided            the branch that has ended a `first`, or has failed in an `all`
+--   input, options     of an undo. Only an action has options
+--   calling            the call of an undo was made
+--
+-- `result`, `error`, `input` and `options` are JSON text.
+local M = {}
+
+local FORMAT = "<s1s1s2Bi8i8i4s4s4s4s4"
+local DONE, DROPPED, CALLING = 1, 2, 4
+local pack, unpack = string.pack, string.unpack
+
+---Returns the bytes of a list of steps.
+function M.encode(steps)
+  local parts = {}
+  for i = 1, #steps do
+    local step = steps[i]
+    local flags = (step.done and DONE or 0) | (step.dropped and DROPPED or 0) | (step.calling and CALLING or 0)
+    parts[i] = pack(FORMAT, step.kind, step.name or "", step.place, flags, step.due or 0, step.timer or 0,
+      step.decided or 0, step.result or "", step.error or "", step.input or "", step.options or "")
+  end
+  return table.concat(parts)
+end
+
+---The reverse of encode. nil is an empty journal.
+function M.decode(bytes)
+  local steps, length, from, size = {}, 0, 1, bytes and #bytes or 0
+  while from <= size do
+    local kind, name, place, flags, due, timer, decided, result, err, input, options, after =
+      unpack(FORMAT, bytes, from)
+    local step = { kind = kind, place = place }
+    if name ~= "" then step.name = name end
+    if flags & DONE ~= 0 then step.done = true end
+    if flags & DROPPED ~= 0 then step.dropped = true end
+    if flags & CALLING ~= 0 then step.calling = true end
+    if due ~= 0 then step.due = due end
+    if timer ~= 0 then step.timer = timer end
+    if decided ~= 0 then step.decided = decided end
+    if result ~= "" then step.result = result end
+    if err ~= "" then step.error = err end
+    if input ~= "" then step.input = input end
+    if options ~= "" then step.options = options end
+    length, from = length + 1, after
+    steps[length] = step
+  end
+  return steps
+end
+
+---Does the workflow wait for this step?
+function M.is_pending(step)
+  if step.done or step.dropped then return false end
+  return step.kind == "call" or step.kind == "wait" or step.kind == "sleep" or step.calling or false
+end
+
+---Returns a step in words, such as `call "charge"`.
+function M.title(step) return step.name and ('%s "%s"'):format(step.kind, step.name) or step.kind end
+
+return M

@@ -1,0 +1,318 @@
+-- Runs a workflow's function from its first line: the `flow` that it gets, and the steps of that.
+--
+-- A step that is done answers from the journal. Any other step stops the function, or its branch.
+--
+-- A *pass* is one run of the function. A *dry* pass changes nothing. A pass or a branch that *drains* has been called
+-- off: it goes on only to register the undos of what has happened.
+local calls = require "moonclave.workflows.calls"
+local journal = require "moonclave.workflows.journal"
+local options = require "moonclave.workflows.options"
+local values = require "moonclave.workflows.values"
+
+local M = {}
+local Flow = {}
+
+local WHILE_DRAINING = { undo = true, now = true, random = true, query = true }
+local NO_OPTIONS = {}
+local MS_MAX = 1 << 48
+
+-- ---- stopping ----
+
+local function stop(pass)
+  pass.stopped = true
+  moonclave.stop()
+end
+
+local function note_bug(pass, message, traceback)
+  pass.bug = pass.bug or { message = message, traceback = traceback or debug.traceback() }
+end
+
+-- Ends the pass with a bug. The workflow's pcall must not catch it, because the step was not recorded.
+local function bug(pass, format, ...)
+  note_bug(pass, format:format(...))
+  stop(pass)
+end
+
+local function purely(body, ...)
+  moonclave.pure(true)
+  return body(...)
+end
+
+-- Calls the workflow's function or a branch. Returns true and its result, false and its refusal, or nil if it stopped.
+local function attempt(pass, body, ...)
+  local ended, result, err = moonclave.stoppable(purely, function(raised)
+    if not values.is_refusal(raised) then
+      note_bug(pass, type(raised) == "table" and "a table without a `code` was raised" or tostring(raised))
+    end
+    return raised
+  end, body, ...)
+  pass.stopped = false
+  if not ended or result or err == nil then return ended, result end
+  if type(err) == "string" then err = { code = err, message = err } end
+  if not values.is_refusal(err) then note_bug(pass, "the second result is not an error: give it a `code`") end
+  return false, err
+end
+
+-- ---- the journal ----
+
+local function encode(pass, step, what, value)
+  local text, wrong = values.encode(value)
+  if wrong then bug(pass, "the %s of %s %s", what, journal.title(step), wrong) end
+  return text
+end
+
+-- Returns the pass, its next step, and whether that is new.
+local function next_step(flow, kind, name)
+  local pass = type(flow) == "table" and flow._pass or error(("write flow:%s(...), with a colon"):format(kind), 0)
+  if pass.stopped then stop(pass) end -- a to-be-closed variable is being closed
+  pass.position = pass.position + 1
+  local place = pass.branch .. pass.position
+  local step = pass.recorded[place]
+  if step then
+    pass.recorded[place] = false
+    if step.kind ~= kind or step.name ~= name then
+      local now = journal.title { kind = kind, name = name }
+      bug(pass, "step %s was %s, and is now %s", place, journal.title(step), now)
+    end
+    if pass.lines then pass.lines[place] = pass.line end
+    return pass, step, false
+  end
+  if pass.dry or pass.draining and not WHILE_DRAINING[kind] then stop(pass) end
+  if #pass.steps >= pass.world.options.steps_max then
+    bug(pass, "the workflow has more than %d steps: call flow:restart in its loop, or raise the option steps_max",
+      #pass.steps)
+  end
+  step = { kind = kind, name = name, place = place }
+  pass.steps[#pass.steps + 1] = step
+  return pass, step, true
+end
+
+local function named_step(flow, kind, name)
+  local pass, step, is_new = next_step(flow, kind, name)
+  if is_new and (type(name) ~= "string" or #name == 0 or #name > 255) then
+    bug(pass, "flow:%s takes a name of 1 to 255 bytes first", kind)
+  end
+  return pass, step, is_new
+end
+
+local function outcome(pass, step)
+  if not step.done then stop(pass) end
+  if step.error then error(values.decode(step.error)) end
+  return values.decode(step.result)
+end
+
+---Drops the pending steps whose places begin with `prefix`. Without `force`, calls that have begun are kept, because
+---their effect may need an undo. Returns whether any was kept.
+function M.drop(world, run, steps, prefix, force)
+  local kept = false
+  for _, step in ipairs(steps) do
+    if journal.is_pending(step) and step.place:sub(1, #prefix) == prefix then
+      local call_key = step.kind == "call" and calls.key(world, run, step)
+      if call_key and not force and calls.has_begun(world, call_key) then
+        kept = true
+      else
+        if call_key then calls.drop(world, call_key) else world.ctx.cancel(step.timer) end
+        step.dropped, step.timer = true, nil
+      end
+    end
+  end
+  return kept
+end
+
+-- ---- steps that end at once ----
+
+-- Does a new step by a function with the results of ctx.try.
+local function perform(pass, step, action, ...)
+  moonclave.pure(false)
+  local fine, result, err, has_failed = pcall(action, ...)
+  moonclave.pure(true)
+  if has_failed or not fine then
+    local why = fine and err.message or values.without_engine(tostring(result))
+    note_bug(pass, ("%s failed: %s"):format(journal.title(step), why), fine and err.traceback)
+    pass.bug.step = step
+    stop(pass)
+  end
+  local field = err and "error" or "result"
+  step.done, step[field] = true, encode(pass, step, field, err or result)
+end
+
+local function app_step(flow, kind, action, name, arguments)
+  local pass, step, is_new = named_step(flow, kind, name)
+  if is_new then
+    if pass.world.ctx.has(name) ~= kind then bug(pass, "the app has no %s %s", kind, name) end
+    perform(pass, step, pass.world.ctx[action], name, arguments)
+  end
+  return outcome(pass, step)
+end
+
+function Flow:command(name, arguments) return app_step(self, "command", "try", name, arguments) end
+
+function Flow:query(name, arguments) return app_step(self, "query", "query", name, arguments) end
+
+function Flow:now()
+  local pass, step, is_new = next_step(self, "now")
+  if is_new then step.done, step.result = true, values.encode(pass.world.ctx.time) end
+  return outcome(pass, step)
+end
+
+function Flow:random(...)
+  local pass, step, is_new = next_step(self, "random")
+  if is_new then perform(pass, step, math.random, ...) end
+  return outcome(pass, step)
+end
+
+local function check_options(pass, step, given)
+  local wrong = given ~= nil and options.call_objection(given)
+  if wrong then bug(pass, "%s: %s", journal.title(step), wrong) end
+  return given or NO_OPTIONS
+end
+
+function Flow:undo(name, input, given)
+  local pass, step, is_new = named_step(self, "undo", name)
+  if not is_new then return end
+  step.input = encode(pass, step, "input", input)
+  if pass.world.ctx.has(name) ~= "command" then step.options = values.encode(check_options(pass, step, given)) end
+end
+
+-- ---- steps that wait ----
+
+function Flow:call(name, input, given)
+  local pass, step, is_new = named_step(self, "call", name)
+  if is_new then
+    calls.add(pass.world, pass.run, step, encode(pass, step, "input", input), check_options(pass, step, given))
+  end
+  return outcome(pass, step)
+end
+
+local function set_timer(pass, step, ms)
+  if type(ms) ~= "number" or ms ~= ms or ms >= MS_MAX then
+    bug(pass, "flow:%s takes a number of milliseconds below 2^48", step.kind)
+  end
+  local ctx = pass.world.ctx
+  step.due = ctx.time + math.ceil(math.max(ms, 0))
+  step.timer = ctx.at(step.due, "end_wait", { pass.run.id, step.place })
+end
+
+function Flow:sleep(ms)
+  local pass, step, is_new = next_step(self, "sleep")
+  if is_new then set_timer(pass, step, ms) end
+  outcome(pass, step)
+end
+
+function Flow:wait(name, timeout_ms)
+  local pass, step, is_new = named_step(self, "wait", name)
+  if is_new and timeout_ms ~= nil then set_timer(pass, step, timeout_ms) end
+  return outcome(pass, step)
+end
+
+function Flow:restart(input)
+  local pass, step = next_step(self, "restart")
+  if pass.branch ~= "" then bug(pass, "flow:restart cannot be called in a branch of flow:all or flow:first") end
+  pass.restart = { input = encode(pass, step, "input", input) }
+  stop(pass)
+end
+
+-- ---- branches ----
+
+local function is_function_list(list)
+  if type(list) ~= "table" then return false end
+  local length = 0
+  for _ in pairs(list) do
+    length = length + 1
+    if type(list[length]) ~= "function" then return false end
+  end
+  return true
+end
+
+-- Runs each branch until it ends or waits. The first that `decides(ended)` becomes step.decided, and the others drain
+-- from then on. Returns the results, how many branches have returned, and whether the deciding one has.
+local function run_branches(pass, step, branches, decides, force)
+  if not is_function_list(branches) then
+    bug(pass, "flow:%s takes one list of functions, without names or gaps: { function() ... end, ... }", step.kind)
+  end
+  local branch, position, draining = pass.branch, pass.position, pass.draining
+  local results, returned, decision = {}, 0, nil
+  for i = 1, #branches do
+    pass.branch, pass.position = ("%s.%d."):format(step.place, i), 0
+    pass.draining = draining or (step.decided or i) ~= i
+    local ended, result = attempt(pass, branches[i])
+    if pass.bug then stop(pass) end
+    results[i], returned = result, returned + (ended and 1 or 0)
+    if not step.decided and decides(ended) and not pass.dry then
+      step.decided = i
+      M.drop(pass.world, pass.run, pass.steps, step.place .. ".", force)
+    end
+    if step.decided == i then decision = ended end
+  end
+  pass.branch, pass.position, pass.draining = branch, position, draining
+  if step.decided and not decides(decision) then
+    bug(pass, "branch %d of step %s had ended it, and does not now", step.decided, step.place)
+  end
+  return results, returned, decision
+end
+
+local function is_refused(ended) return ended == false end
+
+local function has_ended(ended) return ended ~= nil end
+
+function Flow:all(branches)
+  local pass, step = next_step(self, "all")
+  local results, returned = run_branches(pass, step, branches, is_refused, false)
+  if not step.decided then
+    step.done = returned == #branches or stop(pass)
+    return results
+  end
+  if not step.done and (pass.dry or M.drop(pass.world, pass.run, pass.steps, step.place .. ".")) then stop(pass) end
+  step.done = true
+  error(results[step.decided])
+end
+
+function Flow:first(branches)
+  local pass, step = next_step(self, "first")
+  local results, _, has_returned = run_branches(pass, step, branches, has_ended, true)
+  if #branches == 0 then bug(pass, "flow:first needs at least one branch") end
+  step.done = step.decided ~= nil or stop(pass)
+  if not has_returned then error(results[step.decided]) end
+  return step.decided, results[step.decided]
+end
+
+-- ---- passes ----
+
+local PLAIN = { __index = Flow }
+
+-- `return flow:call(...)` removes the frame of its caller. So the line is noted earlier, when the method is looked up.
+local NOTING = { __index = function(_, name)
+  local method, at = Flow[name], debug.getinfo(2)
+  return method and function(flow, ...)
+    if type(flow) == "table" and flow._pass then flow._pass.line = at end
+    return method(flow, ...)
+  end
+end }
+
+---Runs a workflow's function over its journal `steps`, and adds new steps to that. Returns the pass, which has `bug`
+---(as for runs.park), `restart` (input), or `ended` with `result` or `error`; otherwise the workflow waits.
+---`dry` is nil, "check" or "lines". With "lines", the pass has `lines`: debug.getinfo of each step, by its place.
+function M.run(world, run, steps, dry)
+  local recorded, known = {}, #steps
+  for i = 1, known do recorded[steps[i].place] = steps[i] end
+  local pass = { world = world, run = run, steps = steps, recorded = recorded, branch = "", position = 0,
+    draining = run.cancel, dry = dry, lines = dry == "lines" and {} }
+  local body = world.define[run.name]
+  if not body then return { bug = { message = ("the app no longer defines %s"):format(run.name) } } end
+  local flow = setmetatable({ id = run.id, version = run.version, _pass = pass }, pass.lines and NOTING or PLAIN)
+  local returned, value = attempt(pass, body, flow, values.decode(run.input))
+  for i = 1, known do
+    local step = recorded[steps[i].place]
+    if step then
+      note_bug(pass, ("step %s was %s, and is no longer reached"):format(step.place, journal.title(step)), "")
+      break
+    end
+  end
+  if returned == nil or pass.bug then return pass end
+  local text, wrong = values.encode(value)
+  if wrong then note_bug(pass, ("the workflow's %s %s"):format(returned and "result" or "error", wrong), "") end
+  pass.ended, pass[returned and "result" or "error"] = true, text
+  return pass
+end
+
+return M

@@ -1,0 +1,258 @@
+-- The life of a workflow: it starts, is woken by events, undoes its steps, is parked, and ends.
+--
+--   state.runs[status][id]          a workflow: one flat record, with its journal in `steps`
+--   state.busy                      set during a wake-up, whose steps may call the module's commands
+--   state.events[key(id, number)]   what it has not seen yet: { place, result, error } or { signal, result }
+--
+-- A workflow sees one event in each pass, in the order of their arrival. So it decides alike, whether it gets them at
+-- once or after it was parked. A wake-up is one savepoint: after a bug, the journal and the events are as before.
+local calls = require "moonclave.workflows.calls"
+local failures = require "moonclave.failures"
+local journal = require "moonclave.workflows.journal"
+local replay = require "moonclave.workflows.replay"
+local values = require "moonclave.workflows.values"
+
+local M = {}
+
+M.STATUSES = { "running", "undoing", "parked", "done", "failed", "cancelled" }
+
+local JOURNAL_BYTES_MAX = 4 << 20
+local INLINE_BYTES = 8 << 20 -- after replays of journals of this size, a command leaves further wake-ups to timers
+-- The line at which a budget runs out may differ between releases of Lua, so the state must not have it.
+local ENDLESS = "it has an endless loop or recursion, or needs a higher instructions_max: the node's log names the line"
+local CANCELLED = values.encode { code = "cancelled", message = "the workflow was cancelled" }
+
+---Returns the workflow with this id, or nil.
+function M.find(state, id)
+  local runs = state.runs
+  for _, status in ipairs(M.STATUSES) do
+    local run = runs[status][id]
+    if run then return run end
+  end
+end
+
+---Returns the workflow with this id, or refuses the command or query.
+function M.get(state, id)
+  return M.find(state, id) or error { code = "not_found",
+    message = ("there is no workflow %s: it has not started, or has ended more than keep_ms ago"):format(id) }
+end
+
+-- Gives a workflow another status. Returns its new record.
+local function move(state, run, status)
+  if run.status == status then return run end
+  local moved = copy(run)
+  moved.status, moved.problem, moved.traceback, moved.failed_step = status, nil, nil, nil
+  state.runs[run.status][run.id] = nil
+  state.runs[status][moved.id] = moved
+  return moved
+end
+
+---Parks a workflow. `bug` has a `message`. It may have a `traceback`, the `step` that has failed, and a `detail` for
+---the log, which may differ between nodes. Returns the new record.
+function M.park(world, run, bug)
+  run = move(world.state, run, "parked")
+  run.problem, run.failed_step = values.cut(failures.message(bug.message)), bug.step
+  run.traceback = failures.positions(bug.traceback, true)
+  log(("the workflow %s (%s) is parked: %s"):format(run.id, run.name, bug.detail or run.problem))
+  return run
+end
+
+-- ---- events ----
+
+---Iterates over the events that a workflow has not seen, oldest first.
+function M.events(state, id) return range(state.events, { prefix = key(id) }) end
+
+---Adds an event. The caller wakes the workflow.
+function M.post(state, id, event)
+  state.tickets = state.tickets + 1
+  state.events[key(id, state.tickets)] = event
+end
+
+---Ends the step that waits for an event, in the list `steps` only. Returns that step, or nil if there is none.
+function M.end_step(steps, event)
+  local place, signal = event.place, event.signal
+  for i = 1, #steps do
+    local step = steps[i]
+    if (step.place == place or step.kind == "wait" and step.name == signal) and journal.is_pending(step) then
+      step.done, step.result, step.error = true, event.result, event.error
+      return step
+    end
+  end
+end
+
+-- Ends a step by the oldest event that has one. Returns whether there was such an event. A signal stays until its wait.
+local function apply_event(world, run, steps)
+  for position, event in M.events(world.state, run.id) do
+    local step = M.end_step(steps, event)
+    if step or event.place then world.state.events[position] = nil end
+    if step then
+      world.ctx.cancel(step.timer)
+      step.timer = nil
+      return true
+    end
+  end
+  return false
+end
+
+-- ---- beginnings and ends ----
+
+---Lets a workflow begin with an empty journal, in its newest version. Returns the new record. The caller wakes it.
+function M.begin_again(world, run, input)
+  run = move(world.state, run, "running")
+  for position, event in M.events(world.state, run.id) do
+    if event.place then world.state.events[position] = nil end
+  end
+  run.input, run.round, run.version = input, run.round + 1, world.versions[run.name] or 1
+  run.steps, run.length, run.error, run.ended, run.cancel, run.unread = nil, nil, nil, nil, nil, nil
+  return run
+end
+
+---Stores a journal. Raises a bug if it is too large.
+function M.save(run, steps)
+  local text = journal.encode(steps)
+  if #text > JOURNAL_BYTES_MAX then
+    error { message = ("the journal has more than %d bytes: call flow:restart, or return less from the steps"):format(
+      JOURNAL_BYTES_MAX) }
+  end
+  run.steps, run.length = text, #steps
+end
+
+---Returns what clients see of a step.
+function M.show_step(step)
+  return { place = step.place, kind = step.kind, name = step.name, done = step.done, dropped = step.dropped,
+    due = step.due, input = values.decode(step.input), result = values.decode(step.result),
+    error = values.decode(step.error) }
+end
+
+---Returns what clients see of a workflow. With `steps`, that includes its values and its journal.
+function M.show(run, steps)
+  local shown = { id = run.id, name = run.name, status = run.status, version = run.version, started = run.started,
+    ended = run.ended, problem = run.problem, cancelling = not run.ended and run.cancel and true or nil }
+  if not steps then return shown end
+  shown.input, shown.result, shown.error = values.decode(run.input), values.decode(run.result), values.decode(run.error)
+  shown.traceback, shown.unread, shown.steps = run.traceback, run.unread, {}
+  for i, step in ipairs(steps) do shown.steps[i] = M.show_step(step) end
+  if run.failed_step then
+    shown.steps[#steps + 1] = M.show_step(run.failed_step)
+    shown.steps[#steps + 1].failed = true
+  end
+  return shown
+end
+
+---Returns what clients see of a workflow, with its result or error, but without its input and journal.
+function M.show_outcome(run)
+  local shown = M.show(run)
+  shown.result, shown.error = values.decode(run.result), values.decode(run.error)
+  return shown
+end
+
+local function finish(world, run, steps, status)
+  local state, ctx, hook = world.state, world.ctx, world.options.ended
+  run = move(state, run, status)
+  run.ended, run.cancel = ctx.time, nil
+  for position, event in M.events(state, run.id) do
+    if event.signal then run.unread = (run.unread or 0) + 1 end
+    state.events[position] = nil
+  end
+  if status == "done" then run.steps, run.length = nil, nil else M.save(run, steps) end
+  expire(state.runs[status], run.id, ctx.time + world.options.keep_ms)
+  if not hook then return run end
+  local _, err = ctx.try(hook, M.show(run, steps))
+  if not err then return run end
+  error { message = ("the command %s failed: %s"):format(hook, err.message), traceback = err.traceback }
+end
+
+-- ---- waking ----
+
+-- Runs the undos, newest first, until one waits for a worker. If one fails, those before it stay done.
+local function undo(world, run, steps)
+  run = move(world.state, run, "undoing")
+  apply_event(world, run, steps)
+  for i = #steps, 1, -1 do
+    local step = steps[i]
+    if step.kind == "undo" and not step.dropped then
+      local err = values.decode(step.error)
+      if not step.done and not step.options then
+        err = select(2, world.ctx.try(step.name, values.decode(step.input)))
+        step.done = true
+      elseif not step.done and not step.calling then
+        calls.add(world, run, step, step.input, values.decode(step.options))
+        step.calling = true
+      end
+      if err then step.done, step.calling, step.error = nil, nil, nil end
+      if not step.done then
+        M.save(run, steps)
+        if not err then return run end
+        return M.park(world, run, { traceback = err.traceback,
+          message = ("%s failed: %s"):format(journal.title(step), err.message or err.code) })
+      end
+    end
+  end
+  return finish(world, run, steps, run.error == CANCELLED and "cancelled" or "failed")
+end
+
+-- Runs passes until the workflow ends, or has seen its events. Returns the last pass, or raises its bug.
+local function replay_events(world, run, steps)
+  local pass
+  apply_event(world, run, steps)
+  repeat
+    pass = replay.run(world, run, steps)
+    world.replayed = world.replayed + #(run.steps or "")
+    if pass.bug then error(pass.bug) end
+  until pass.ended or pass.restart or not apply_event(world, run, steps)
+  return pass
+end
+
+local function advance(world, run)
+  local steps, cancel = journal.decode(run.steps), run.cancel
+  if run.error then return undo(world, run, steps) end
+  run = move(world.state, run, "running")
+  local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")
+  local pass = goes_on and replay_events(world, run, steps) or {}
+  if pass.restart and not run.cancel then return M.wake_later(world, M.begin_again(world, run, pass.restart.input)) end
+  if pass.ended and not pass.error then
+    run.result = pass.result
+    return finish(world, run, steps, "done")
+  end
+  if pass.ended or pass.restart or cancel and not replay.drop(world, run, steps, "") then
+    run.error = pass.error or CANCELLED
+    return undo(world, run, steps)
+  end
+  M.save(run, steps)
+  return run
+end
+
+local function as_bug(err) return type(err) == "table" and err or { message = tostring(err) } end
+
+---Lets a workflow go on as far as it can, or parks it. Returns its new record.
+function M.wake_now(world, run)
+  local state, id = world.state, run.id
+  if run.guard then
+    world.ctx.cancel(run.guard)
+    run.guard = nil
+  end
+  state.busy = true
+  local fine, outcome = moonclave.limited(world.options.instructions_max, advance, as_bug, world, run)
+  state.busy = nil
+  if fine then return outcome end
+  if type(outcome) == "string" then outcome = { message = ENDLESS, detail = outcome } end
+  return M.park(world, M.find(state, id), outcome)
+end
+
+---Wakes a workflow in a transaction of its own. If it exceeds a limit that nothing can catch, such as
+---command_memory_max, a second timer parks it. Otherwise the first timer cancels the second.
+function M.wake_later(world, run)
+  if run.guard then return run end
+  world.ctx.after(0, "wake", run.id)
+  run.guard = world.ctx.after(0, "guard", run.id)
+  return run
+end
+
+---Wakes a workflow within this command if that is safe. It is not while a step of any workflow runs, or if the steps
+---would see the user who sent this command as their ctx.user.
+function M.wake(world, run)
+  if world.state.busy or world.ctx.user or world.replayed > INLINE_BYTES then return M.wake_later(world, run) end
+  return M.wake_now(world, run)
+end
+
+return M

@@ -1,0 +1,159 @@
+-- Workflows in the simulator. Its clients start, signal and cancel workflows, and play workers that are as bad as
+-- workers can be: they lose calls and answers, repeat calls, and run and answer them long after their leases.
+-- guide/workflows.md describes the settings.
+local fronts = require "moonclave.sim.front"
+local journal = require "moonclave.workflows.journal"
+local json = require "moonclave.json"
+local names = require "moonclave.sim.names"
+local run_action = require "moonclave.workflows.action"
+local values = require "moonclave.workflows.values"
+
+local SETTINGS = { "actions", "ended", "http", "signals", "start" }
+local LATE, DIES, UNANSWERED, REPEATED = 0.2, 0.05, 0.1, 0.2 -- the shares of what happens to a call in a worker
+local HTTP_LOST = 0.05                                       -- of the requests, and again of the responses
+
+-- ---- api.lua, with sim.lua's `http` as the world outside ----
+
+local function http_module(http)
+  local function lossy(call)
+    if math.random() < HTTP_LOST then return { error = "the request was lost" } end
+    local answer = http(call)
+    return answer and math.random() < HTTP_LOST and { error = "the response was lost" } or answer
+  end
+  local function body_of(response)
+    local value, why = json.decode(response.body)
+    return value, why and { message = why }
+  end
+  for _, search in ipairs(package.searchers) do
+    local chunk = search "moonclave.api.http"
+    if type(chunk) == "function" then
+      return chunk(function(options) return (fronts.fetch(lossy, options)) end, body_of,
+        function(err) return ("%s: %s"):format(err.code, err.message) end)
+    end
+  end
+end
+
+-- Returns api.actions. `missing(name)` is called if an action uses what only a node has.
+local function actions_of_api(http, missing)
+  local function absent(name)
+    return setmetatable({}, { __index = function(_, field) return function() missing(name .. "." .. field) end end })
+  end
+  local path, loaded = package.path, { ["moonclave.http"] = http_module(http) }
+  for _, name in ipairs { "moonclave.cluster", "moonclave.crypto", "moonclave.jwt", "luv" } do
+    loaded[name] = absent(name)
+  end
+  local function same(value) return value or {} end
+  local globals = setmetatable({ null = json.decode "null", sleep = same, print = same,
+    moonclave = absent "moonclave" }, { __index = _G })
+  globals.moonclave.secret, globals.moonclave.object, globals.moonclave.array = same, same, same
+  function globals.require(name)
+    local file = not loaded[name] and not name:find "^moonclave%f[.\0]" and package.searchpath(name, path)
+    if file then loaded[name] = assert(loadfile(file, "t", globals))(name, file) or true end
+    return loaded[name] or require(name)
+  end
+  local api = globals.require "api"
+  if api.start then api.start {} end
+  return api.actions or {}
+end
+
+-- ---- workers ----
+
+local function workers_of(settings)
+  local held, problem = {}, nil
+  local function missing(what)
+    problem = ("an action calls %s, which the simulator lacks: give sim.lua its own version in `actions`"):format(what)
+    error(problem, 0)
+  end
+  local actions = settings.http and actions_of_api(settings.http, missing) or {}
+  for name, action in pairs(settings.actions or {}) do actions[name] = action end
+
+  local function work(random)
+    local answers, calls = {}, held
+    held = {}
+    for _, text in ipairs(calls) do
+      local is_late = random:boolean(LATE)
+      if is_late or random:boolean(REPEATED) then held[#held + 1] = text end
+      if not is_late and not random:boolean(DIES) then
+        local call = json.decode(text)
+        function call.renew() end
+        local answer = run_action(actions[call.action], call)
+        if problem then error(problem, 0) end
+        if not random:boolean(UNANSWERED) then answers[#answers + 1] = answer end
+      end
+    end
+    return { answers = answers, actions = names.of(actions), take = random(8), lease_ms = random(50, 1000) }
+  end
+  local function taken(calls)
+    for _, call in ipairs(calls) do held[#held + 1] = json.encode(call) end
+  end
+  return work, taken
+end
+
+-- ---- invariants ----
+
+local function none_parked(state)
+  local id, run = next(state.runs.parked)
+  return not id, id and ("the workflow %s (%s) is parked: %s"):format(id, run.name, run.problem)
+end
+
+-- Each open workflow waits for something that can happen.
+local function none_forgotten(state)
+  local has_call = {}
+  for _, call in pairs(state.calls) do has_call[call.id] = has_call[call.id] or not call.dropped end
+  for _, status in ipairs { "running", "undoing" } do
+    for id, run in pairs(state.runs[status]) do
+      local waits = run.guard or has_call[id]
+      for _, step in ipairs(not waits and journal.decode(run.steps) or {}) do
+        waits = waits or journal.is_pending(step) and (step.kind == "wait" or step.timer)
+      end
+      if not waits then return false, ("the workflow %s waits for nothing"):format(id) end
+    end
+  end
+  return true
+end
+
+local function ended_well(holds)
+  return holds and function(state, whole)
+    for _, status in ipairs { "done", "failed", "cancelled" } do
+      for _, id in ipairs(names.of(state.runs[status])) do
+        local run = state.runs[status][id]
+        local fine, why = holds({ id = id, name = run.name, status = status, result = values.decode(run.result),
+          error = values.decode(run.error) }, whole)
+        if not fine then return false, ("%s is %s: %s"):format(id, status, why or "that is wrong") end
+      end
+    end
+    return true
+  end
+end
+
+-- ---- clients ----
+
+return function(name, _, settings)
+  settings = settings or {}
+  names.check(("modules.%s of sim.lua"):format(name), settings, SETTINGS, 0)
+  local work, taken = workers_of(settings)
+  local open, after = {}, nil -- the last page of running workflows that a client has seen
+  local function some_id(random) return open[1] and random:choice(open).id or "none" end
+  local function sender(makers, field, id_of)
+    return next(makers or {}) and function(random)
+      local one = random:choice(names.of(makers))
+      return { id = id_of(random), name = one, [field] = makers[one](random) }
+    end
+  end
+  return {
+    commands = {
+      work = work,
+      start = sender(settings.start, "input", function(random) return random:unique() end),
+      signal = sender(settings.signals, "value", some_id),
+      cancel = function(random) return { id = some_id(random) } end,
+    },
+    queries = { list = function() return { status = "running", after = after, limit = 5 } end },
+    weights = { work = 5, cancel = 0.3 },
+    answered = function(operation)
+      if not operation.result then return end
+      if operation.name == "work" then taken(operation.result.calls) end
+      if operation.name == "list" then open, after = operation.result.workflows, operation.result.after end
+    end,
+    invariants = { none_parked = none_parked, none_forgotten = none_forgotten, ended = ended_well(settings.ended) },
+  }
+end

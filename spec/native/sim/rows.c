@@ -1,0 +1,387 @@
+/*
+ * The rows of the SQL tables. A model in plain lists follows the changes of each entry, and keeps the hash of all rows
+ * after it. A node's file must have that hash at its own index, and that index must allow the reads that the host does.
+ */
+#include "native/sim/extension.h"
+
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "base/types/rows.h"
+#include "host/replica/tables.h"
+#include "sim/disk/vfs_lossy.h"
+#include "store/tables/tables.h"
+
+#include <inttypes.h>
+
+struct model_row {
+    char table[ROWS_NAME_MAX];
+    struct buffer cells; /* a msgpack map of the columns that are not nil */
+    uint64_t key, hash;
+};
+
+struct model_step {
+    raft_index index;
+    uint64_t hash;
+    size_t begin, end; /* these bytes of the history make the rows from nothing */
+};
+
+/* The rows after the newest entry, and a step for each entry that has changed them. */
+struct sim_rows {
+    struct buffer schema, history;
+    struct model_row *rows;
+    size_t count, capacity;
+    struct model_step *steps;
+    size_t step_count, step_capacity;
+};
+
+/* ---- the model ---- */
+
+static struct slice table_of(const struct sim_rows *model, const char *name)
+{
+    struct slice table = {0};
+    mp_map_get(buffer_slice(&model->schema), name, &table);
+    return table;
+}
+
+/* Reads the name of the next column of a key, and returns the row's value there. */
+static bool next_key(struct mp_reader *key, const struct model_row *row, struct slice *value)
+{
+    struct slice name;
+    char text[ROWS_NAME_MAX];
+    return mp_read_string(key, &name) && slice_to_text(name, text, sizeof text) &&
+           mp_map_get(buffer_slice(&row->cells), text, value);
+}
+
+static int compare(struct slice a, struct slice b)
+{
+    struct mp_reader first = mp_reader_of(a), second = mp_reader_of(b);
+    struct mp_item x, y;
+    if (!mp_read(&first, &x) || !mp_read(&second, &y) || y.type == MP_NIL) return 0;
+    return x.type == MP_STRING ? slice_compare(x.string, y.string) : (x.integer > y.integer) - (x.integer < y.integer);
+}
+
+static bool has_column(struct slice table, struct slice name)
+{
+    struct mp_reader columns;
+    struct slice column, other;
+    mp_get_array(table, "columns", &columns);
+    while (mp_skip(&columns, &column)) {
+        if (mp_get_string(column, "name", &other) && slice_equal(name, other)) return true;
+    }
+    return name.data[0] == '_';
+}
+
+/* Drops the cells of columns that the table no longer has, and sets the row's hashes. */
+static void seal(struct model_row *row, struct slice table)
+{
+    struct buffer kept = {0};
+    struct mp_map map = mp_map_begin(&kept);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&row->cells));
+    struct slice name, value;
+    uint64_t cells = 0;
+    mp_read_map(&reader, &(uint32_t){0});
+    while (mp_read_string(&reader, &name) && mp_skip(&reader, &value)) {
+        if (!has_column(table, name)) continue;
+        mp_write_string(mp_put_pair(&map), name);
+        mp_write_raw(&kept, value);
+        cells += tables_cell_hash(name, value);
+    }
+    buffer_deinit(&row->cells);
+    row->cells = kept;
+    row->hash = tables_row_hash(slice_text(row->table), cells);
+    row->key = hash_bytes(row->table, strlen(row->table));
+    mp_get_array(table, "key", &reader);
+    while (next_key(&reader, row, &value)) row->key = hash_seeded(value.data, value.size, row->key);
+}
+
+static void remove_row(struct sim_rows *model, size_t at)
+{
+    buffer_deinit(&model->rows[at].cells);
+    model->rows[at] = model->rows[--model->count];
+}
+
+static void put_cell(struct mp_map *cells, struct slice name, struct mp_reader *values)
+{
+    struct mp_reader ahead = *values;
+    struct mp_item item;
+    struct slice value;
+    if (!mp_read(&ahead, &item) || !mp_skip(values, &value) || item.type == MP_NIL) return;
+    mp_write_string(mp_put_pair(cells), name);
+    if (item.type == MP_BOOLEAN)
+        mp_write_integer(cells->out, item.boolean);
+    else if (item.type == MP_STRING)
+        mp_write_string(cells->out, item.string);
+    else
+        mp_write_raw(cells->out, value);
+}
+
+static void put(struct sim_rows *model, const char *name, struct mp_reader values)
+{
+    struct model_row row = {0};
+    struct mp_map cells = mp_map_begin(&row.cells);
+    struct mp_reader columns;
+    struct slice column, column_name;
+    memcpy(row.table, name, sizeof row.table);
+    put_cell(&cells, slice_text("_index"), &values);
+    put_cell(&cells, slice_text("_number"), &values);
+    mp_get_array(table_of(model, name), "columns", &columns);
+    while (mp_skip(&columns, &column) && mp_get_string(column, "name", &column_name))
+        put_cell(&cells, column_name, &values);
+    seal(&row, table_of(model, name));
+    for (size_t at = model->count; at-- > 0;) {
+        if (model->rows[at].key == row.key) remove_row(model, at);
+    }
+    model->rows = memory_grow(model->rows, model->count, &model->capacity, sizeof *model->rows);
+    model->rows[model->count++] = row;
+}
+
+static bool is_deleted(const struct model_row *row, struct slice table, uint64_t kind, struct mp_reader values)
+{
+    struct slice from, to, wanted, value = {0};
+    struct mp_reader key;
+    mp_skip(&values, &from);
+    if (kind == ROWS_EXPIRE)
+        return mp_map_get(buffer_slice(&row->cells), "_index", &value) && compare(value, from) <= 0;
+    mp_skip(&values, &to);
+    mp_get_array(table, "key", &key);
+    while (next_key(&key, row, &value)) {
+        if (!mp_skip(&values, &wanted)) return compare(value, from) >= 0 && compare(value, to) <= 0;
+        if (compare(value, wanted) != 0) return false;
+    }
+    return true;
+}
+
+static void follow(struct sim_rows *model, struct slice change)
+{
+    struct mp_reader reader = mp_reader_of(change);
+    struct slice subject = {0};
+    char name[ROWS_NAME_MAX] = "";
+    uint64_t kind = 0;
+    mp_read_array(&reader, &(uint32_t){0});
+    mp_read_u64(&reader, &kind);
+    if (kind == ROWS_SCHEMA) {
+        mp_skip(&reader, &subject);
+        buffer_clear(&model->schema);
+        buffer_append_slice(&model->schema, subject);
+    } else if (mp_read_string(&reader, &subject)) {
+        slice_to_text(subject, name, sizeof name);
+    }
+    if (kind == ROWS_PUT) put(model, name, reader);
+    for (size_t at = model->count; kind != ROWS_PUT && at-- > 0;) {
+        struct model_row *row = &model->rows[at];
+        struct slice table = table_of(model, row->table);
+        if (table.size == 0 || (strcmp(row->table, name) == 0 && is_deleted(row, table, kind, reader)))
+            remove_row(model, at);
+        else if (kind == ROWS_SCHEMA)
+            seal(row, table);
+    }
+}
+
+static struct model_step step_at(const struct sim_rows *model, raft_index index)
+{
+    size_t at = model ? model->step_count : 0;
+    while (at > 0 && model->steps[at - 1].index > index) at--;
+    return at > 0 ? model->steps[at - 1] : (struct model_step){0};
+}
+
+static uint64_t hash_after(const struct sim *sim, raft_index index)
+{
+    return step_at(sim->rows, index).hash;
+}
+
+static struct slice history_at(const struct sim_rows *model, raft_index index)
+{
+    const struct model_step step = step_at(model, index);
+    return step.end > 0 ? slice_of(model->history.data + step.begin, step.end - step.begin) : (struct slice){0};
+}
+
+/* A run that is driven by hand has no model, because it may have very many rows. */
+void rows_changed(struct sim_node *node, raft_index index, struct slice changes)
+{
+    struct sim *sim = node->sim;
+    struct model_step step = step_at(sim->rows, UINT64_MAX);
+    if (changes.size == 0 || index <= step.index || node->dying || sim->options.manual) return;
+    if (!sim->rows) sim->rows = memory_zero(1, sizeof *sim->rows);
+    struct sim_rows *model = sim->rows;
+    struct buffer all = {0};
+    struct slice change;
+    if (ledger_record(&sim->ledger, index)->restored) {
+        while (model->count > 0) remove_row(model, 0);
+        buffer_append_slice(&all, history_at(model, extension_of(sim)->restores.rows_index));
+        step.begin = model->history.size;
+    }
+    buffer_append_slice(&all, changes);
+    for (struct mp_reader reader = mp_reader_of(buffer_slice(&all)); mp_skip(&reader, &change);) follow(model, change);
+    buffer_append_slice(&model->history, buffer_slice(&all));
+    buffer_deinit(&all);
+    step = (struct model_step){.index = index, .begin = step.begin, .end = model->history.size};
+    for (size_t at = 0; at < model->count; at++) step.hash += model->rows[at].hash;
+    model->steps = memory_grow(model->steps, model->step_count, &model->step_capacity, sizeof *model->steps);
+    model->steps[model->step_count++] = step;
+}
+
+void rows_free(struct sim *sim)
+{
+    struct sim_rows *model = sim->rows;
+    if (!model) return;
+    while (model->count > 0) remove_row(model, 0);
+    memory_free(model->rows);
+    memory_free(model->steps);
+    buffer_deinit(&model->schema);
+    buffer_deinit(&model->history);
+    memory_free(model);
+}
+
+void rows_make_file(struct sim *sim, struct tables_position position, struct buffer *out)
+{
+    struct vfs_lossy *vfs = vfs_lossy_new("backup", position.index);
+    struct store_tables *store = store_tables_new(&(struct store_tables_options){.folder = "/backup", .vfs = "backup"});
+    const struct tables_job write = {
+        .kind = TABLES_WRITE, .position = position, .bytes = history_at(sim->rows, position.index), .copy = 1};
+    struct tables_report report;
+    struct slice file = {0};
+    vfs_lossy_seed_sqlite(vfs);
+    store_tables_run(store, &(struct tables_job){.kind = TABLES_OPEN}, &report);
+    store_tables_run(store, &write, &report);
+    vfs_lossy_file_read(vfs, "/backup/" TABLES_FILE, &file);
+    buffer_append_slice(out, file);
+    store_tables_free(store);
+    vfs_lossy_seed_sqlite(NULL);
+    vfs_lossy_free(vfs);
+}
+
+/* ---- the checks ---- */
+
+/* A node also needs a copy if it was not sent the file of a backup that is restored. */
+static void follow_upload(struct sim_tables *tables, const struct tables_job *job, const struct tables_report *report)
+{
+    if (job->file == TABLES_OF_BACKUP && job->kind != TABLES_DELETE) tables->upload = report->position.index;
+    if (job->kind != TABLES_RESTORE || job->from.index == 0) return;
+    if (report->error.code == ERROR_CORRUPT && tables->upload != job->from.index) tables->harmed = true;
+}
+
+void rows_written(struct sim_node *node, const struct tables_job *job, const struct tables_report *report)
+{
+    struct sim *sim = node->sim;
+    struct sim_tables *tables = &node->disk.tables;
+    const struct raft_snapshot_meta *snapshot = &node->disk.snapshots.meta;
+    struct tables_digest file;
+    const struct fetch *fetch = &node->host->tables->fetch;
+    if (job->file == TABLES_INCOMING && (fetch->stage == FETCH_NONE || fetch->round != job->token))
+        return; /* The copy was given up, perhaps because a piece could not be written. */
+    follow_upload(tables, job, report);
+    if (job->file == TABLES_QUEUE && job->offset > sim->plan.settings.uncommitted_bytes_max / 16)
+        COVER(sim, tables_queued);
+    if ((job->kind == TABLES_DISCARD || report->error.code == ERROR_CORRUPT) && !tables->harmed)
+        violate(sim, node, "rows_sound", "a file of tables is taken for damaged without a cause: %s",
+                report->error.text);
+    if (job->kind > TABLES_RESTORE || report->error.code != ERROR_OK || sim->options.manual) return;
+    if (store_tables_digest(store_tables_connection(tables->store), &file) != 0 ||
+        file.hash != hash_after(sim, file.position.index))
+        violate(sim, node, "rows_agree", "its %" PRIu64 " rows are not those of index %" PRIu64, file.rows,
+                file.position.index);
+    if (snapshot->has_tables && file.position.index < snapshot->index && !tables->harmed)
+        violate(sim, node, "rows_durable", "it has rows up to index %" PRIu64 ", and a snapshot at %" PRIu64,
+                file.position.index, snapshot->index);
+    COVER(sim, tables_checked);
+    if (job->kind == TABLES_OPEN && file.position.index > snapshot->index) COVER(sim, tables_ahead);
+    if (job->kind == TABLES_ADOPT) COVER(sim, tables_copied);
+    if (job->kind == TABLES_RESTORE && file.rows > 0) COVER(sim, tables_restored);
+    /* A copy may come from a node that does not know yet that its state is wrong. */
+    if (job->kind == TABLES_ADOPT)
+        tables->harmed = file.position.hash != ledger_record(&sim->ledger, file.position.index)->host_state;
+}
+
+void rows_offered(struct sim_node *node)
+{
+    struct sim_tables *tables = &node->disk.tables;
+    struct sim *sim = node->sim;
+    if (sim->options.manual) return;
+    /* A repair does not sync the file, because its rows are wrong. */
+    if (machine_is_wrong(&node->machine) || host_divergence(node->host)->consistency == HOST_DIVERGED)
+        tables->harmed = true;
+    struct host_tables shown = host_tables(node->host);
+    if (!shown.readable) return;
+    if (tables->index > host_applied(node->host).index ||
+        (tables->index < shown.reached && hash_after(sim, tables->index) != hash_after(sim, shown.reached)))
+        violate(sim, node, "rows_fresh", "it allows a read at index %" PRIu64 " of a file at %" PRIu64, shown.reached,
+                tables->index);
+}
+
+void rows_selected(struct sim_node *node, raft_index applied)
+{
+    struct sim *sim = node->sim;
+    raft_index reached = node->disk.tables.index;
+    if (reached < applied && hash_after(sim, reached) != hash_after(sim, applied))
+        violate(sim, node, "rows_fresh", "it runs a SELECT of index %" PRIu64 " on a file at %" PRIu64, applied,
+                reached);
+}
+
+/* ---- lost files ---- */
+
+/* One file at a time is deleted or overwritten, and only while another node has the rows. */
+void rows_damage(struct sim_node *node)
+{
+    struct sim *sim = node->sim;
+    struct vfs_lossy *vfs = node->disk.tables.vfs;
+    bool others_have = false;
+    if (!vfs || sim->phase != PHASE_SAFETY || sim->options.manual ||
+        sim->plan.weight[FAULT_bit_rot] + sim->plan.weight[FAULT_crash] == 0)
+        return;
+    for (unsigned n = 0; n < sim->plan.nodes; n++) {
+        if (sim->nodes[n].disk.tables.harmed) return;
+        if (&sim->nodes[n] != node && node_up(&sim->nodes[n])) others_have |= host_tables(sim->nodes[n].host).readable;
+    }
+    if (!others_have || (sim->options.trim.kinds >> FAULT_bit_rot & 1) || !chance(sim, STREAM_TABLES, 100)) return;
+    TRACE(sim, node, "the file of its tables is damaged");
+    COVER(sim, tables_damaged);
+    node->disk.tables.harmed = true;
+    vfs_lossy_file_remove(vfs, SIM_TABLES_FOLDER "/" TABLES_FILE);
+    if (chance(sim, STREAM_TABLES, 500)) return;
+    vfs_lossy_file_remove(vfs, SIM_TABLES_FOLDER "/" TABLES_FILE "-wal");
+    vfs_lossy_file_write(vfs, SIM_TABLES_FOLDER "/" TABLES_FILE, slice_text("This is not a database of SQLite."));
+}
+
+bool rows_are_lacking(const struct sim *sim)
+{
+    for (unsigned n = 0; n < sim->plan.nodes; n++) {
+        const struct sim_node *node = &sim->nodes[n];
+        if (node->disk.tables.harmed && node_up(node) && host_tables(node->host).lacking) return true;
+    }
+    return false;
+}
+
+static bool is_unharmed(void *sim, const struct raft_id *id)
+{
+    const struct sim_node *node = node_find(sim, id);
+    return !node->wiped && !node->idle && !node->disk.tables.harmed;
+}
+
+/* Does this node have the rows of its state, and a log that the others can continue from this index on? */
+static bool can_supply(struct sim_node *node, raft_index base)
+{
+    if (node->wiped || !node_up(node) || !host_raft(node->host) || host_tables(node->host).lacking) return false;
+    if (host_divergence(node->host)->consistency == HOST_DIVERGED) return false;
+    raft_term term = ledger_record(&node->sim->ledger, base)->committed_term;
+    return host_committed(node->host) >= base || raft_log_term(host_raft(node->host), base) == term;
+}
+
+bool rows_are_lost(struct sim *sim)
+{
+    const struct sim_configuration *newest = NULL;
+    raft_index base = 0;
+    if (!rows_are_lacking(sim)) return false;
+    for (size_t i = 0; i < sim->ledger.configuration_count; i++) {
+        const struct sim_configuration *it = &sim->ledger.configurations[i];
+        if (it->committed && (!newest || it->index > newest->index)) newest = it;
+    }
+    if (!newest || raft_quorum_has(&newest->parsed, is_unharmed, sim)) return false;
+    for (struct sim_node *node = sim->nodes; node < sim->nodes + sim->plan.nodes; node++) {
+        if (configuration_names(&newest->parsed, node) && node->disk.snapshots.base > base)
+            base = node->disk.snapshots.base;
+    }
+    for (struct sim_node *node = sim->nodes; node < sim->nodes + sim->plan.nodes; node++) {
+        if (configuration_names(&newest->parsed, node) && can_supply(node, base)) return false;
+    }
+    return true;
+}

@@ -1,0 +1,37 @@
+/*
+ * A SELECT on the app's SQL tables. The machine answers some queries with one instead of a result (machine.selects).
+ * The host waits for the tables' file, and has its owner run the SELECT there. A SELECT is a msgpack map:
+ *
+ *   sql         one statement
+ *   arguments   the values of its parameters: a map for `:name`, or a list for `?`. May be missing
+ *   declared    true: the app has declared the arguments, so a missing one is optional, and is NULL
+ *   user        the value of `:user`. Missing: NULL
+ *   name        the name of the app's query. Missing: the statement is ad hoc
+ *   columns     true: the result is {"columns": [NAME ...], "rows": [[VALUE ...] ...]}. Otherwise it is a list of maps,
+ *               which leave out NULL
+ */
+#ifndef MOONCLAVE_BASE_TYPES_SELECT_H
+#define MOONCLAVE_BASE_TYPES_SELECT_H
+
+#include "base/types/tables.h"
+
+/* The query for ad hoc statements. Its arguments are {"arguments"?, "columns"?, "sql"}. */
+#define SELECT_NAME "$sql"
+
+#define SELECT_ROWS_MAX 100000
+#define SELECT_MS_MAX   60000 /* also if its request has a longer timeout */
+
+struct select_outcome {
+    /* BAD_REQUEST      the arguments are wrong, or an ad hoc statement has failed
+     * COMMAND_FAILED   a named statement has failed
+     * TOO_LARGE        the result, or the memory that the statement needs, is above its limit
+     * TIMEOUT          the statement was interrupted
+     * UNAVAILABLE      the file cannot be read now
+     * CORRUPT          the file is damaged */
+    enum error_code code;
+    struct buffer body; /* the result, or the body of an error reply */
+    uint64_t tables;    /* the tables_bit of each table that the statement may read */
+    uint64_t took_us;   /* without the time that it has waited */
+};
+
+#endif

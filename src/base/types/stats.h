@@ -1,0 +1,36 @@
+/*
+ * The calls of one command, query or route on this node. They are for monitoring only, and differ between nodes.
+ * One thread at a time counts, while others may read.
+ */
+#ifndef MOONCLAVE_BASE_TYPES_STATS_H
+#define MOONCLAVE_BASE_TYPES_STATS_H
+
+#include "base/buffer.h"
+
+#include <stdatomic.h>
+
+enum stat_field { STAT_CALLS, STAT_ERRORS, STAT_LONGEST_NS, STAT_REFUSALS, STAT_TIME_NS, STAT_FIELDS };
+
+/* Zero-initialise. */
+struct stats {
+    _Atomic uint64_t of[STAT_FIELDS];
+};
+
+/* Receives the stats of one "command", "query" or "route". All arguments are borrowed for the call. */
+typedef void stats_visit(void *context, const char *kind, struct slice name, const struct stats *stats);
+
+static inline void stats_add(struct stats *stats, enum stat_field field, uint64_t amount)
+{
+    uint64_t before = atomic_load_explicit(&stats->of[field], memory_order_relaxed);
+    atomic_store_explicit(&stats->of[field], before + amount, memory_order_relaxed);
+}
+
+static inline void stats_count(struct stats *stats, uint64_t took_ns, bool failed, bool refused)
+{
+    stats_add(stats, STAT_CALLS, 1);
+    stats_add(stats, STAT_TIME_NS, took_ns);
+    if (failed || refused) stats_add(stats, failed ? STAT_ERRORS : STAT_REFUSALS, 1);
+    if (took_ns > stats->of[STAT_LONGEST_NS]) stats->of[STAT_LONGEST_NS] = took_ns;
+}
+
+#endif

@@ -1,0 +1,73 @@
+/*
+ * Work on the file of the app's SQL tables: what the host asks for, and what the store reports. Jobs are done one at a
+ * time, in the order given, except that those on TABLES_QUEUE have an order of their own and wait for no others.
+ * host/replica/tables.c has the rules, and store/tables/ the files.
+ */
+#ifndef MOONCLAVE_BASE_TYPES_TABLES_H
+#define MOONCLAVE_BASE_TYPES_TABLES_H
+
+#include "base/error.h"
+#include "base/hash.h"
+#include "base/types/identity.h"
+
+/* The file has the rows of all entries up to `index`. `hash` is the state's after that entry. Index 0: no rows. */
+struct tables_position {
+    uint64_t index, hash;
+};
+
+enum tables_file {
+    TABLES_OWN,
+    TABLES_ASIDE,     /* the node's last file, which was damaged or wrong */
+    TABLES_INCOMING,  /* another node's copy */
+    TABLES_OF_BACKUP, /* the file of a backup, before its restore */
+    TABLES_QUEUE,     /* changes that wait for a long write to end */
+    TABLES_FILES,
+};
+
+enum tables_kind {
+    /* These change the node's file, and report its position. Except after WRITE, that position is durable. */
+    TABLES_OPEN,    /* opens the file, or creates an empty one */
+    TABLES_WRITE,   /* makes the changes in `bytes` (base/types/rows.h) and sets `position`, in one transaction */
+    TABLES_DISCARD, /* sets the file aside, and creates an empty one */
+    TABLES_ADOPT,   /* replaces the file by the received copy */
+    TABLES_RESTORE, /* replaces it by the backup's file at `from`, or by a new one with `bytes`; sets `position` */
+
+    /* These give out the file as it was frozen by a WRITE. Later writes go on meanwhile. */
+    TABLES_READ, /* reads `size` bytes at `offset`, or fewer at the end */
+    TABLES_THAW,
+
+    /* These work on `file`. */
+    TABLES_RECEIVE, /* writes `bytes` at `offset`. Offset 0 begins a new file */
+    TABLES_CHECK,   /* syncs and checks the file, and reports its position */
+    TABLES_DELETE,
+};
+
+struct tables_job {
+    enum tables_kind kind;
+    struct tables_position position, from;
+    struct slice bytes;
+    uint64_t offset, size, checksum; /* WRITE: with a size, the changes are there in the queue, with this hash */
+    bool sync;                       /* WRITE: make the file durable */
+    uint64_t copy; /* WRITE: sync, and freeze the file under this number; 0: do not. READ: that number */
+    enum tables_file file;
+    uint64_t token, end;   /* for the caller */
+    char peer[ID_MAX + 1]; /* for the caller */
+};
+
+/* DISK_FULL and UNAVAILABLE mean that the job was not done, and may be repeated. After that, only a WRITE leaves the
+ * file open. CORRUPT: the job's file is damaged or missing. Any other error ends the node. */
+struct tables_report {
+    struct error error;
+    struct tables_position position;
+    uint64_t size;         /* WRITE: bytes of the frozen file; 0: it was not frozen, because a reader was in the way */
+    uint64_t unused_bytes; /* with the node's position: the pages of its file that deleted rows have left */
+    struct buffer bytes;   /* READ */
+};
+
+/* Sets of tables are 64 bits. Tables may share a bit. */
+static inline uint64_t tables_bit(struct slice name)
+{
+    return UINT64_C(1) << hash_bytes(name.data, name.size) % 64;
+}
+
+#endif

@@ -1,0 +1,306 @@
+/*
+ * Copies of the SQL tables, from one member to another.
+ *
+ * A node fetches one if its file lacks rows that its state has, or before it takes a snapshot that the leader offers.
+ * It asks in notes, a window of pieces at a time: {copy, min_index, offset, round, tables}. The source freezes its
+ * file, and answers {bytes, copy, end, index, offset, round, size, tables}, or only {round, tables} if it has given
+ * that copy up. `round` names the attempt. A lost note is repeated, so a copy goes on after a broken connection.
+ *
+ * Meanwhile it sends the leader {hold, tables}. The leader then keeps offering the same snapshot, and keeps the log
+ * after it. Otherwise each newer snapshot would need a newer copy.
+ */
+#include "host/members/members.h"
+
+#include <inttypes.h>
+
+#define PIECE_BYTES_MIN 4096
+#define COPY_TIMEOUTS   10 /* election timeouts of silence after which both nodes give up a copy */
+#define FIRST_TIMEOUTS  4  /* election timeouts that a source has for its first answer */
+
+/* ---- the source ---- */
+
+static void send_gone(struct host *host, const struct raft_id *to, uint64_t round)
+{
+    struct mp_map note = scratch_map(host);
+    mp_put_u64(&note, "round", round);
+    mp_put_text(&note, "tables", "gone");
+    note_send(host, to);
+}
+
+static void read_window(struct host *host, const struct raft_id *to, uint64_t round, uint64_t offset)
+{
+    struct frozen *frozen = &host->tables->frozen;
+    struct tables_job job = {.kind = TABLES_READ, .copy = frozen->copy, .offset = offset, .token = round};
+    job.size =
+        host->settings.snapshot_chunk_bytes > PIECE_BYTES_MIN ? host->settings.snapshot_chunk_bytes : PIECE_BYTES_MIN;
+    job.end = offset + host->settings.snapshot_window * job.size;
+    if (job.end > frozen->size) job.end = frozen->size;
+    memcpy(job.peer, to->text, sizeof job.peer);
+    for (; job.offset < job.end; job.offset += job.size) {
+        frozen->reading = round;
+        tables_submit(host, &job);
+    }
+}
+
+/* Like a snapshot, a copy leaves only when the states have been compared. Its receiver checks the hash, too. */
+static void serve(struct host *host, const struct raft_id *to, struct slice note)
+{
+    struct frozen *frozen = &host->tables->frozen;
+    uint64_t copy = note_number(note, "copy"), min = note_number(note, "min_index"), round = note_number(note, "round");
+    if (copy != 0 && copy != frozen->copy) {
+        send_gone(host, to, round);
+        return;
+    }
+    if (tables_offer(host) == 0 || host->stop.stage != STOP_NONE) return;
+    if (copy == 0 && (frozen->copy == 0 || frozen->index < min)) {
+        if (tables_offer(host) >= min) host->tables->to_freeze = min;
+        return;
+    }
+    frozen->asked_us = host->now_us;
+    frozen->until_us = host->now_us + timeouts_us(host, COPY_TIMEOUTS);
+    raft_index compared = frozen->index < host->apply->applied ? frozen->index : host->apply->applied;
+    if (frozen->reading != round && divergence_allows_send(host, compared))
+        read_window(host, to, round, note_number(note, "offset"));
+}
+
+static void send_piece(struct host *host, const struct tables_job *job, const struct tables_report *report)
+{
+    struct frozen *frozen = &host->tables->frozen;
+    const struct raft_id to = raft_id_of(job->peer);
+    if (frozen->reading == job->token && job->offset + job->size >= job->end) frozen->reading = 0;
+    if (report->error.code != ERROR_OK || job->copy != frozen->copy || tables_offer(host) == 0) return;
+    struct mp_map note = scratch_map(host);
+    mp_write_string(mp_put(&note, "bytes"), buffer_slice(&report->bytes));
+    mp_put_u64(&note, "copy", job->copy);
+    mp_put_u64(&note, "end", job->end);
+    mp_put_u64(&note, "index", frozen->index);
+    mp_put_u64(&note, "offset", job->offset);
+    mp_put_u64(&note, "round", job->token);
+    mp_put_u64(&note, "size", frozen->size);
+    mp_put_text(&note, "tables", "piece");
+    note_send(host, &to);
+}
+
+/* ---- the node that fetches ---- */
+
+/* A node that installs a snapshot gives up its log. With the rows first, it never holds less than it has acknowledged.
+ * The leader repeats its offer meanwhile. */
+bool copies_admit(struct host *host, const struct raft_message *message)
+{
+    struct tables *tables = host->tables;
+    const struct raft_snapshot_meta *meta = &message->install_snapshot.meta;
+    if (message->type != RAFT_INSTALL_SNAPSHOT || !meta->has_tables || host->ports.tables == NULL) return true;
+    if (message->term < host->term || meta->index <= host->apply->committed || tables->synced >= meta->index)
+        return true;
+    if (raft_log_term(host->raft, meta->index) == meta->term) return true; /* the node keeps its log */
+    tables->active = true;
+    tables->fetch.offered = meta->index;
+    tables->fetch.offered_us = host_now(host);
+    return false;
+}
+
+/* Returns the least index of a copy that this node has use for, or 0 if it needs none. */
+static raft_index needed(const struct host *host)
+{
+    const struct tables *tables = host->tables;
+    const struct fetch *fetch = &tables->fetch;
+    raft_index own = host->apply->applied > tables->base ? host->apply->applied : tables->base;
+    bool offered = fetch->offered > tables->synced && fetch->offered > host->apply->committed &&
+                   host->now_us < fetch->offered_us + timeouts_us(host, COPY_TIMEOUTS);
+    if (!tables->open || tables->restores) return 0;
+    return offered ? fetch->offered : tables->file.index < tables->base ? own : 0;
+}
+
+/* The leader is asked every other time, because it is the most likely to have the rows. */
+static void begin(struct host *host)
+{
+    struct fetch *fetch = &host->tables->fetch;
+    const struct roster *roster = host->roster;
+    uint64_t attempt = fetch->attempts++;
+    fetch->source = attempt % 2 == 0 || roster->member_count == 0
+                        ? host->leader
+                        : roster->members[attempt / 2 % roster->member_count].id;
+    if (raft_id_none(&fetch->source) || is_self(host, fetch->source.text)) {
+        fetch->again_us = retry_at(host);
+        return;
+    }
+    fetch->stage = FETCH_RECEIVING;
+    fetch->round = ++host->request_id;
+    fetch->copy = fetch->size = fetch->offset = fetch->end = 0;
+    fetch->again_us = fetch->moved_us = host->now_us;
+}
+
+static void give_up(struct host *host, uint64_t pause_us)
+{
+    host->tables->fetch.stage = FETCH_NONE;
+    host->tables->fetch.again_us = host->now_us + pause_us;
+}
+
+static bool takes_window(const struct host *host)
+{
+    return host->tables->fetch.stage == FETCH_RECEIVING &&
+           host->tables->fetch.writing <= host->settings.snapshot_window;
+}
+
+/* A node that can take no more pieces asks at the end of the copy. That keeps the source from giving up the copy.
+ * After the last piece the source does give it up, so that its WAL stops growing while the copy is checked. */
+static void ask(struct host *host, raft_index min)
+{
+    struct fetch *fetch = &host->tables->fetch;
+    struct mp_map note = scratch_map(host);
+    mp_put_boolean(&note, "hold", true);
+    mp_put_text(&note, "tables", "hold");
+    if (min == fetch->offered && !raft_id_none(&host->leader) && host->role != RAFT_LEADER)
+        note_send(host, &host->leader);
+    fetch->again_us = retry_at(host);
+    if (fetch->stage != FETCH_RECEIVING) return;
+    fetch->again_us += (host->now_us - fetch->moved_us) / 8;
+    note = scratch_map(host);
+    mp_put_u64(&note, "copy", fetch->copy);
+    mp_put_u64(&note, "min_index", min);
+    mp_put_u64(&note, "offset", takes_window(host) || fetch->copy == 0 ? fetch->offset : fetch->size);
+    if (takes_window(host)) fetch->end = UINT64_MAX;
+    mp_put_u64(&note, "round", fetch->round);
+    mp_put_text(&note, "tables", "ask");
+    note_send(host, &fetch->source);
+}
+
+/* Each request makes the source send a window, so a request is not repeated while a slow link delivers its answer. */
+void copies_arriving(struct host *host, const char *from)
+{
+    struct fetch *fetch = &host->tables->fetch;
+    bool asked = fetch->stage == FETCH_RECEIVING && fetch->again_us > host->now_us;
+    if (asked && strcmp(fetch->source.text, from) == 0 && fetch->again_us < retry_at(host))
+        fetch->again_us = retry_at(host);
+}
+
+/* A copy must leave room for the log and the next snapshot. A member has the rows, so a damaged file makes way. */
+static bool accept_copy(struct host *host, struct slice note)
+{
+    struct fetch *fetch = &host->tables->fetch;
+    fetch->copy = note_number(note, "copy");
+    fetch->index = note_number(note, "index");
+    fetch->size = note_number(note, "size");
+    bool fits = space_fits(&host->space, fetch->size + host->space.high, 0);
+    host_log(host, fits ? LOG_LEVEL_INFO : LOG_LEVEL_WARN,
+             "%s the SQL tables at index %" PRIu64 " from %s, %" PRIu64 " bytes",
+             fits ? "fetches" : "has no disk space for", fetch->index, fetch->source.text, fetch->size);
+    tables_submit(host, &(struct tables_job){.kind = TABLES_DELETE, .file = TABLES_ASIDE});
+    if (!fits) give_up(host, timeouts_us(host, COPY_TIMEOUTS));
+    return fits;
+}
+
+static void take_piece(struct host *host, const struct raft_id *from, struct slice note)
+{
+    struct fetch *fetch = &host->tables->fetch;
+    struct tables_job job = {
+        .kind = TABLES_RECEIVE, .file = TABLES_INCOMING, .offset = note_number(note, "offset"), .token = fetch->round};
+    if (fetch->stage != FETCH_RECEIVING || note_number(note, "round") != fetch->round ||
+        !raft_id_equal(from, &fetch->source))
+        return;
+    if (!mp_get_string(note, "bytes", &job.bytes)) {
+        give_up(host, 0);
+        return;
+    }
+    if (job.offset != fetch->offset || (fetch->copy == 0 && !accept_copy(host, note))) return;
+    if (note_number(note, "copy") != fetch->copy || job.bytes.size > fetch->size - fetch->offset) return;
+    fetch->offset += job.bytes.size;
+    fetch->end = note_number(note, "end");
+    fetch->again_us = retry_at(host);
+    fetch->moved_us = host->now_us;
+    fetch->writing++;
+    tables_submit(host, &job);
+    if (fetch->offset < fetch->size) return;
+    fetch->stage = FETCH_CHECKING;
+    fetch->writing++;
+    tables_submit(host, &(struct tables_job){.kind = TABLES_CHECK, .file = TABLES_INCOMING, .token = fetch->round});
+}
+
+/* A node that is far behind may know its leader only in an earlier incarnation. */
+void copies_on_note(struct host *host, const struct identity *from, struct slice note)
+{
+    const struct raft_id id = raft_id_of(from->id);
+    struct slice value;
+    if (from->cluster != host->identity.cluster) return;
+    if (mp_is_true(note, "hold"))
+        host->tables->hold_until_us = host->now_us + timeouts_us(host, COPY_TIMEOUTS);
+    else if (!mp_map_get(note, "min_index", &value))
+        take_piece(host, &id, note);
+    else if (member_find(host, from->id) != NULL && member_is_accepted(host, from))
+        serve(host, &id, note);
+}
+
+static void received(struct host *host, const struct tables_job *job, const struct tables_report *report)
+{
+    struct fetch *fetch = &host->tables->fetch;
+    fetch->writing--;
+    fetch->moved_us = host->now_us;
+    if (fetch->stage == FETCH_NONE || job->token != fetch->round) return;
+    if (report->error.code != ERROR_OK) {
+        host_log(host, LOG_LEVEL_ERROR, "the copy of the SQL tables from %s is given up%s: %s", fetch->source.text,
+                 report->error.code == ERROR_CORRUPT ? ", and that node's own file may be damaged" : "",
+                 report->error.text);
+        give_up(host, timeouts_us(host, 1));
+    } else if (job->kind == TABLES_CHECK) {
+        fetch->index = report->position.index;
+        fetch->stage = FETCH_CHECKED;
+    }
+}
+
+void copies_reported(struct host *host, const struct tables_job *job, const struct tables_report *report)
+{
+    enum error_code code = report->error.code;
+    if (code != ERROR_OK && code != ERROR_DISK_FULL && code != ERROR_UNAVAILABLE && code != ERROR_CORRUPT)
+        host_fatal(host, &report->error);
+    else if (job->kind == TABLES_READ)
+        send_piece(host, job, report);
+    else if (job->kind != TABLES_THAW && job->kind != TABLES_DELETE)
+        (job->file == TABLES_OF_BACKUP ? upload_reported : received)(host, job, report);
+}
+
+/* The copy replaces the file only if it is at least as recent as both the file and the state. */
+static void adopt(struct host *host)
+{
+    struct tables *tables = host->tables;
+    struct fetch *fetch = &tables->fetch;
+    bool applied = fetch->index >= host->apply->applied + half_applied(host) && fetch->index >= tables->base;
+    give_up(host, 0);
+    if (!applied || fetch->index < tables->file.index) return;
+    host_log(host, LOG_LEVEL_INFO, "has a copy of the SQL tables at index %" PRIu64, fetch->index);
+    fetch->attempts = 0;
+    tables_submit(host, &(struct tables_job){.kind = TABLES_ADOPT});
+}
+
+void copies_turn(struct host *host)
+{
+    struct tables *tables = host->tables;
+    struct fetch *fetch = &tables->fetch;
+    if (!tables->active || !host_runs(host)) return;
+    if (host->holds_offers != (host->now_us < tables->hold_until_us)) {
+        host->holds_offers = !host->holds_offers;
+        core_adjust(host);
+    }
+    if (tables->to_freeze != 0 && !tables->busy) {
+        if (tables->frozen.index < tables->to_freeze) tables_freeze(host);
+        tables->to_freeze = 0;
+    }
+    raft_index min = needed(host);
+    if (min == 0 || tables->discards) {
+        fetch->stage = FETCH_NONE;
+        fetch->again_us = 0;
+        return;
+    }
+    if (fetch->stage == FETCH_CHECKED && !tables->busy) adopt(host);
+    uint64_t patience_us = timeouts_us(host, fetch->copy == 0 ? FIRST_TIMEOUTS : COPY_TIMEOUTS);
+    if (fetch->stage == FETCH_RECEIVING && fetch->writing == 0 && host->now_us - fetch->moved_us > patience_us)
+        give_up(host, 0);
+    if (fetch->stage == FETCH_NONE && tables->open && host->now_us >= fetch->again_us) begin(host);
+    bool has_window = takes_window(host) && fetch->offset >= fetch->end;
+    if (fetch->stage != FETCH_NONE && (has_window || host->now_us >= fetch->again_us)) ask(host, min);
+}
+
+uint64_t copies_wakes_us(const struct host *host)
+{
+    uint64_t at_us = host->tables->fetch.again_us;
+    return host_runs(host) && at_us > host->now_us ? at_us : 0;
+}

@@ -1,0 +1,142 @@
+/*
+ * A node that is told to stop, and has a stop_delay_ms, is *leaving*: it works as before, and tells the members so
+ * every heartbeat. During the delay, load balancers turn away from it, it hands over its leadership, and the membership
+ * policy may take its vote. After the delay it asks the leader, which lets it stop only if a majority remains.
+ *
+ * Nothing is stored, so a new leader needs no history: of several nodes that are leaving, the highest id goes first. A
+ * node that may stop says so until it has stopped, because it still answers for a while. A node that has no majority to
+ * protect stops without asking.
+ */
+#include "host/members/members.h"
+
+#include <string.h>
+
+#define NOTE_TIMEOUTS       2  /* election timeouts for which a note counts */
+#define LEADERLESS_TIMEOUTS 20 /* election timeouts without a leader until the majority counts as lost */
+
+bool member_is_leaving(const struct host *host, const struct member *member)
+{
+    return is_self(host, member->id.text) ? host_leaving(host) : host->now_us < member->leaving_until_us;
+}
+
+/* ---- on the leader ---- */
+
+static bool keeps_up(const struct host *host, const struct member *member)
+{
+    const struct raft_peer_status *peer = peer_status(&host->status, member->id.text);
+    return is_self(host, member->id.text) || (policy_answers(host, peer) && peer->caught_up);
+}
+
+/* Returns whether a majority remains without this member, and without those that go before it. */
+static bool can_spare(struct host *host, const struct member *leaving)
+{
+    size_t voters = 0, left = 0;
+    if (!admin_may_edit(host)) return false; /* the voters or the leader are about to change */
+    for (size_t i = 0; i < host->roster->member_count; i++) {
+        const struct member *member = &host->roster->members[i];
+        bool spared = is_self(host, member->id.text) ? host_may_stop(host) : member->spared;
+        bool goes = member_is_leaving(host, member) && (spared || strcmp(member->id.text, leaving->id.text) >= 0);
+        voters += member->votes;
+        left += member->votes && !goes && keeps_up(host, member);
+    }
+    return !leaving->votes || left > voters / 2;
+}
+
+static void hand_over(struct host *host)
+{
+    if (!admin_may_edit(host)) return;
+    for (size_t i = 0; i < host->roster->member_count; i++) {
+        const struct member *member = &host->roster->members[i];
+        if (!member->votes || member_is_leaving(host, member) || !keeps_up(host, member)) continue;
+        if (!peer_status(&host->status, member->id.text)->willing || member->comparison.diverged) continue;
+        core_transfer(host, member->id);
+        return;
+    }
+}
+
+/* ---- notes ---- */
+
+/* A note is {"leaving": step}, with the steps "soon", "asks" and "goes". The leader answers "asks" with "may", or not
+ * at all. */
+static void send_step(struct host *host, const struct member *to, const char *step)
+{
+    struct mp_map note = scratch_map(host);
+    mp_put_text(&note, "leaving", step);
+    host->ports.send_state_note(host->ports.context, &to->id, buffer_slice(&host->scratch));
+}
+
+void leaving_on_note(struct host *host, struct member *member, struct slice note)
+{
+    struct slice step = {0};
+    mp_get_string(note, "leaving", &step);
+    if (slice_equal(step, slice_text("may"))) {
+        host->roster->leaving.may_stop = host_leaving(host);
+        return;
+    }
+    member->leaving_until_us = host->now_us + timeouts_us(host, NOTE_TIMEOUTS);
+    bool allows = slice_equal(step, slice_text("asks")) && host_is_leader(host) && can_spare(host, member);
+    member->spared = allows || slice_equal(step, slice_text("goes"));
+    if (allows) send_step(host, member, "may");
+}
+
+/* ---- on the node that is leaving ---- */
+
+/* No majority is left to protect if there is no leader for long, or if the whole cluster is being stopped. Broken
+ * connections alone prove neither, because they may be back in a moment. */
+static bool is_needless(const struct host *host)
+{
+    uint64_t since_us = host->monitor.leaderless_us;
+    if (since_us != 0 && host->now_us >= since_us + timeouts_us(host, LEADERLESS_TIMEOUTS)) return true;
+    size_t others = 0, leaving = 0;
+    for (size_t i = 0; i < host->roster->member_count; i++) {
+        const struct member *member = &host->roster->members[i];
+        if (!member->votes || is_self(host, member->id.text)) continue;
+        others++;
+        if (member_is_leaving(host, member))
+            leaving++;
+        else if (member->greeted && member->lost_until_us == 0)
+            return false;
+    }
+    return leaving > 0 || others == 0;
+}
+
+void leaving_begin(struct host *host)
+{
+    struct leaving *leaving = &host->roster->leaving;
+    leaving->next_us = host_now(host);
+    leaving->ask_us = host->now_us + host->settings.stop_delay_ms * 1000;
+    leaving->warn_us = leaving->ask_us + timeouts_us(host, 1);
+}
+
+/* Leadership is handed over only during the delay, because a node with a high priority gets it back every time. */
+void leaving_turn(struct host *host)
+{
+    struct leaving *leaving = &host->roster->leaving;
+    if (leaving->next_us == 0 || host->now_us < leaving->next_us) return;
+    leaving->next_us = retry_at(host);
+    bool asks = host->now_us >= leaving->ask_us;
+    if (!host_runs(host) || (asks && is_needless(host))) leaving->may_stop = true;
+    if (!host_runs(host)) return;
+    const struct member *self = member_find(host, host->identity.id);
+    if (asks && !leaving->may_stop && self != NULL && host_is_leader(host)) leaving->may_stop = can_spare(host, self);
+    const char *step = leaving->may_stop ? "goes" : asks ? "asks" : "soon";
+    for (size_t i = 0; i < host->roster->member_count; i++) {
+        if (&host->roster->members[i] != self) send_step(host, &host->roster->members[i], step);
+    }
+    if (!asks && host_is_leader(host)) hand_over(host);
+    if (leaving->may_stop || leaving->warn_us == 0 || host->now_us < leaving->warn_us) return;
+    leaving->warn_us = 0;
+    host_log(host, LOG_LEVEL_WARN,
+             "does not stop yet, because the cluster would lose its majority: start the voters that are down (see "
+             "`moonclave health`), or send the signal again");
+}
+
+bool host_leaving(const struct host *host)
+{
+    return host->roster->leaving.next_us != 0;
+}
+
+bool host_may_stop(const struct host *host)
+{
+    return host->roster->leaving.may_stop;
+}

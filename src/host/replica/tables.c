@@ -1,0 +1,453 @@
+/* Keeps the file of the SQL tables in step with the state: see tables.h. */
+#include "host/replica/replica.h"
+
+#include "base/types/rows.h"
+
+#include <assert.h>
+#include <inttypes.h>
+
+#define REST_US         20000      /* between two writes that nobody waits for, so that batches are large */
+#define BEHIND_BYTES    (4u << 20) /* with so many bytes of changes unwritten, a leader proposes nothing */
+#define BEHIND_SHARE    16         /* or with this share of uncommitted_bytes_max, if that is less */
+#define STALL_FACTOR    4          /* with so many times BEHIND_BYTES unwritten, a node applies nothing */
+#define LONG_DOUBLINGS  16         /* the most times that the limit for a long write is doubled */
+#define SHARED_TIMEOUTS 2          /* election timeouts without a request before a newer copy may replace one */
+#define BACKUP_IDLE_US  60000000   /* how long a copy is kept for a backup that is not read */
+
+void tables_submit(struct host *host, const struct tables_job *job)
+{
+    host->tables->busy |= job->kind <= TABLES_RESTORE;
+    host->tables->open &= job->kind > TABLES_RESTORE || job->kind == TABLES_WRITE;
+    host->ports.tables(host->ports.context, job);
+}
+
+void tables_tidy(struct host *host, enum tables_file file, bool is_used)
+{
+    if (host->tables->exists[file] && !is_used)
+        tables_submit(host, &(struct tables_job){.kind = TABLES_DELETE, .file = file});
+    host->tables->exists[file] = is_used;
+}
+
+void tables_free_changes(struct tables *tables)
+{
+    buffer_deinit(&tables->batch);
+    buffer_deinit(&tables->queue);
+    buffer_deinit(&tables->pending);
+    buffer_deinit(&tables->schema);
+}
+
+/* Drops the unwritten changes. If the file has not reached `base`, the node then needs a copy. */
+static void forget_pending(struct tables *tables, raft_index base)
+{
+    tables_free_changes(tables);
+    tables->counted = tables->first = 0;
+    tables->queue_is_stale = tables->queuing;
+    tables->base = base;
+}
+
+/* Returns whether the file is open, and has the rows of all entries up to `base`. */
+static bool is_whole(const struct tables *tables)
+{
+    return tables->open && !tables->discards && !tables->restores && tables->file.index >= tables->base;
+}
+
+void tables_discard(struct host *host, const char *why)
+{
+    struct tables *tables = host->tables;
+    if (!tables->active || tables->discards) return;
+    host_log(host, LOG_LEVEL_ERROR, "the file of the SQL tables is set aside as tables.damaged: %s", why);
+    tables->discards = true;
+    tables->synced = 0;
+}
+
+/* ---- following the state ---- */
+
+/* A file that is ahead of the state may be of another history: its node has diverged, or has applied an entry that the
+ * cluster then skipped. The hash of the state covers all changes of rows. A diverged state proves nothing. */
+static void verify(struct host *host)
+{
+    struct tables *tables = host->tables;
+    if (tables->verified || !is_whole(tables) || restoring(host) || host->apply->applied < tables->file.index) return;
+    uint64_t hash;
+    bool same = hash_at(host, tables->file.index, &hash) && hash == tables->file.hash;
+    tables->verified = same || tables->file.index == 0 || state_diverged(host);
+    if (!tables->verified) tables_discard(host, "its rows are not those that this node's log leads to");
+}
+
+static uint64_t changed_by(struct slice changes)
+{
+    uint64_t set = 0, kind;
+    struct slice change, name;
+    for (struct mp_reader all = mp_reader_of(changes); mp_skip(&all, &change);) {
+        struct mp_reader one = mp_reader_of(change);
+        bool named = mp_read_array(&one, &(uint32_t){0}) && mp_read_u64(&one, &kind) && kind != ROWS_SCHEMA &&
+                     mp_read_string(&one, &name);
+        set |= named ? tables_bit(name) : UINT64_MAX;
+    }
+    return set;
+}
+
+void tables_applied(struct host *host, raft_index index)
+{
+    struct tables *tables = host->tables;
+    const struct machine *machine = &host->machine;
+    bool asks = machine->changes != NULL && host->apply->app_loaded;
+    struct slice changes = asks ? machine->changes(machine->context, index) : (struct slice){0};
+    if (changes.size > 0) tables->declared = true;
+    if (!tables->declared || host->ports.tables == NULL) return;
+    tables->active = true;
+    tables->changed |= changed_by(changes);
+    if (tables->restores) {
+        tables->restored = (struct tables_position){index, host_applied(host).state_hash};
+        forget_pending(tables, index);
+        buffer_append_slice(&tables->schema, changes);
+    } else if (tables->open && index <= tables->file.index) {
+        tables->base = index;
+        verify(host);
+    } else if (changes.size > 0) {
+        buffer_append_slice(&tables->pending, changes);
+        if (tables->first == 0) tables->first = index;
+    }
+}
+
+void tables_start_from(struct host *host, const struct raft_snapshot_meta *meta)
+{
+    struct tables *tables = host->tables;
+    tables->declared = meta->has_tables;
+    tables->active |= meta->has_tables && host->ports.tables != NULL;
+    tables->restores = tables->verified = false;
+    tables->to_sync = 0;
+    forget_pending(tables, meta->has_tables ? meta->index : 0);
+}
+
+void tables_take_backup(struct host *host, const struct raft_snapshot_meta *meta)
+{
+    struct tables *tables = host->tables;
+    tables->declared |= meta->has_tables;
+    tables->restores = tables->declared && host->ports.tables != NULL;
+    tables->backup = (struct tables_position){0};
+    if (meta->has_tables) tables->backup = (struct tables_position){meta->index, meta->state_hash};
+}
+
+static size_t behind_bytes(const struct host *host)
+{
+    uint64_t max = host->settings.uncommitted_bytes_max / BEHIND_SHARE;
+    return max < BEHIND_BYTES ? (size_t)max : BEHIND_BYTES;
+}
+
+/* The entry after a file's position waits until that file is verified. */
+bool tables_let_apply(const struct host *host)
+{
+    const struct tables *tables = host->tables;
+    if (!tables->active) return true;
+    return is_whole(tables) && (tables->verified || host->apply->applied < tables->file.index) &&
+           tables->counted + tables->pending.size < STALL_FACTOR * behind_bytes(host);
+}
+
+bool tables_let_propose(const struct host *host)
+{
+    const struct tables *tables = host->tables;
+    return !host->lacks_rows && (!tables->active || tables->counted + tables->pending.size < behind_bytes(host));
+}
+
+bool tables_sync(struct host *host, raft_index index)
+{
+    struct tables *tables = host->tables;
+    if (!tables->declared || !tables->active || tables->synced >= index) return true;
+    tables->to_sync = index;
+    return false;
+}
+
+/* ---- jobs ---- */
+
+static bool may_write(const struct host *host)
+{
+    const struct tables *tables = host->tables;
+    return is_whole(tables) && !tables->busy && !tables->queuing && host->now_us >= tables->again_us;
+}
+
+static bool has_backlog(const struct tables *tables)
+{
+    return tables->batch.size > 0 || tables->queue.size > 0;
+}
+
+static bool write_is_long(const struct host *host)
+{
+    return host->tables->long_us != 0 && host->now_us >= host->tables->long_us;
+}
+
+/* A file that is ahead of the state stays where it is. */
+static struct tables_position next_position(const struct host *host)
+{
+    struct host_applied applied = host_applied(host);
+    if (!host->tables->verified) return host->tables->file;
+    assert(applied.index >= host->tables->file.index);
+    return (struct tables_position){applied.index, applied.state_hash};
+}
+
+raft_index tables_offer(const struct host *host)
+{
+    bool offers = host->tables->declared && is_whole(host->tables) && !restoring(host) && state_trusted(host);
+    return offers ? next_position(host).index : 0;
+}
+
+/* The limit for a long write doubles with each one, so a writer that is merely slow does hold up commands. */
+static void write_next(struct host *host, uint64_t copy)
+{
+    struct tables *tables = host->tables;
+    if (!has_backlog(tables)) {
+        const struct buffer empty = tables->batch;
+        tables->batch = tables->pending;
+        tables->pending = empty;
+        tables->batch_position = next_position(host);
+        tables->counted = tables->batch.size;
+    }
+    struct tables_job job = {
+        .kind = TABLES_WRITE, .position = tables->batch_position, .bytes = buffer_slice(&tables->batch)};
+    if (tables->batch.size == 0 && tables->queue.size > 0) memcpy(&job, tables->queue.data, sizeof job);
+    job.sync = tables->to_sync > tables->synced;
+    job.copy = copy;
+    tables->rest_until_us = host->now_us + REST_US;
+    tables->long_us = host->now_us + (timeouts_us(host, 1) / 2 << tables->long_writes);
+    tables_submit(host, &job);
+}
+
+/* SQLite has one writer, and builds an index or deletes a range in one statement. Meanwhile changes go to the disk. */
+static void queue_pending(struct host *host)
+{
+    struct tables *tables = host->tables;
+    if (write_is_long(host)) tables->counted = 0;
+    if (!write_is_long(host) && tables->queue.size == 0) return;
+    if (tables->queuing || tables->pending.size < behind_bytes(host) / 2 || host->now_us < tables->again_us) return;
+    if (!is_whole(tables) || !tables->verified) return;
+    tables->queuing = tables->exists[TABLES_QUEUE] = true;
+    tables_submit(host, &(struct tables_job){.kind = TABLES_RECEIVE,
+                                             .file = TABLES_QUEUE,
+                                             .position = next_position(host),
+                                             .bytes = buffer_slice(&tables->pending),
+                                             .offset = tables->queue_end});
+}
+
+static bool write_is_due(const struct host *host)
+{
+    const struct tables *tables = host->tables;
+    if (tables->to_sync > tables->synced && tables->to_sync <= host->apply->applied) return true;
+    if (tables->first == 0) return false;
+    return has_backlog(tables) || host->now_us >= tables->rest_until_us || tables->wanted >= tables->first ||
+           tables->pending.size >= behind_bytes(host) / 2;
+}
+
+static void start_job(struct host *host)
+{
+    struct tables *tables = host->tables;
+    if (tables->discards) {
+        tables_submit(host, &(struct tables_job){.kind = TABLES_DISCARD});
+    } else if (!tables->open) {
+        tables_submit(host, &(struct tables_job){.kind = TABLES_OPEN});
+    } else if (tables->restores) {
+        tables->fetch.stage = FETCH_NONE;
+        tables_submit(host, &(struct tables_job){.kind = TABLES_RESTORE,
+                                                 .position = tables->restored,
+                                                 .from = tables->backup,
+                                                 .bytes = buffer_slice(&tables->schema)});
+    } else if (may_write(host) && tables->verified && write_is_due(host)) {
+        write_next(host, 0);
+    }
+}
+
+static bool backups_read(const struct host *host)
+{
+    const struct frozen *frozen = &host->tables->frozen;
+    bool awaited = host->snapshots->stage != SNAPSHOT_NONE && host->snapshots->meta.index == frozen->index &&
+                   frozen->asked_us == 0;
+    return awaited || (frozen->backups > 0 && host->now_us < frozen->backup_until_us);
+}
+
+static void note_lack(struct host *host)
+{
+    const struct tables *tables = host->tables;
+    if (!tables->open || tables->restores || host->lacks_rows == (tables->file.index < tables->base)) return;
+    host->lacks_rows = !host->lacks_rows;
+    host->route_again = true;
+    if (host->lacks_rows)
+        host_log(host, LOG_LEVEL_WARN,
+                 "the SQL tables have the rows up to index %" PRIu64 ", and the state needs them up to %" PRIu64
+                 ": this node applies nothing until another member has sent a copy. " TABLES_LOST_ADVICE,
+                 tables->file.index, tables->base);
+}
+
+bool tables_turn(struct host *host)
+{
+    struct tables *tables = host->tables;
+    if (tables->exists[TABLES_OF_BACKUP] && !host->dead) upload_expire(host);
+    if (!tables->active || host->dead) return false;
+    bool waited = !tables_let_apply(host), refused = !tables_let_propose(host);
+    if (tables->restores && tables->open && !tables->discards && tables->file.index >= tables->restored.index)
+        tables->restores = false; /* an earlier process has done it */
+    verify(host);
+    if (tables->frozen.size > 0 && host->now_us >= tables->frozen.until_us && !backups_read(host)) {
+        tables->frozen = (struct frozen){0};
+        tables_submit(host, &(struct tables_job){.kind = TABLES_THAW});
+    }
+    tables_tidy(host, TABLES_INCOMING, tables->fetch.stage != FETCH_NONE);
+    if (!tables->busy && !tables->queuing && tables->queue.size == 0) {
+        tables_tidy(host, TABLES_QUEUE, false);
+        tables->queue_end = 0;
+    }
+    if (!tables->busy && host->now_us >= tables->again_us) start_job(host);
+    queue_pending(host);
+    note_lack(host);
+    return (waited && tables_let_apply(host)) || (refused && tables_let_propose(host));
+}
+
+uint64_t tables_wakes_us(const struct host *host)
+{
+    const struct tables *tables = host->tables;
+    if (!tables->active) return 0;
+    uint64_t at_us = tables->again_us > host->now_us ? tables->again_us : 0;
+    if (tables->first != 0 && tables->rest_until_us > host->now_us) at_us = sooner(at_us, tables->rest_until_us);
+    if (tables->long_us > host->now_us) at_us = sooner(at_us, tables->long_us);
+    return tables->frozen.until_us > host->now_us ? sooner(at_us, tables->frozen.until_us) : at_us;
+}
+
+/* ---- reports ---- */
+
+/* While the queue is written, commands may add half as many bytes as leave it. So it becomes empty. */
+static void written(struct host *host, const struct tables_job *job, const struct tables_report *report)
+{
+    struct tables *tables = host->tables;
+    buffer_clear(&tables->batch);
+    if (job->size > 0 && tables->queue.size > 0) buffer_consume(&tables->queue, sizeof *job);
+    tables->counted -= tables->queue.size > 0 && job->size / 2 < tables->counted ? job->size / 2 : tables->counted;
+    if (write_is_long(host))
+        tables->long_writes += tables->long_writes < LONG_DOUBLINGS;
+    else if (job->size == 0)
+        tables->long_writes = 0;
+    if (tables->queue.size == 0 && tables->pending.size == 0)
+        tables->first = 0;
+    else if (tables->first <= job->position.index)
+        tables->first = job->position.index + 1;
+    tables->file = job->position;
+    if (tables->base < job->position.index) tables->base = job->position.index;
+    if ((job->sync || job->copy != 0) && !tables->discards) tables->synced = job->position.index;
+    if (job->copy == 0) return;
+    tables->frozen.size = report->size;
+    tables->frozen.until_us = host->now_us + timeouts_us(host, SHARED_TIMEOUTS);
+}
+
+/* No entry begins while the file is closed. So the file has all unwritten changes or none, or another history. */
+static void opened(struct host *host, const struct tables_job *job, const struct tables_report *report)
+{
+    struct tables *tables = host->tables;
+    tables->open = true;
+    tables->file = report->position;
+    if (job->kind == TABLES_DISCARD) tables->discards = false;
+    if (job->kind == TABLES_RESTORE && job->from.index != 0) {
+        tables->upload = (struct upload){0};
+        tables->exists[TABLES_OF_BACKUP] = false;
+    }
+    tables->synced = tables->discards ? 0 : report->position.index;
+    tables->generation++;
+    bool has_pending = tables->first != 0 && tables->file.index >= tables->first;
+    if (job->kind != TABLES_OPEN || tables->file.index != tables->base) tables->verified = false;
+    if (has_pending) forget_pending(tables, host->apply->applied);
+}
+
+static void refused(struct host *host, const struct tables_job *job, const struct error *error)
+{
+    struct tables *tables = host->tables;
+    if (error->code == ERROR_CORRUPT && job->kind != TABLES_DISCARD) {
+        if (job->kind == TABLES_RESTORE) tables->restores = false;
+        tables_discard(host, error->text);
+    } else if (error->code == ERROR_DISK_FULL || error->code == ERROR_UNAVAILABLE) {
+        if (!tables->full)
+            host_log(host, LOG_LEVEL_WARN, "the SQL tables cannot be written, retrying: %s", error->text);
+        tables->again_us = host->now_us + host->settings.disk_retry_ms * 1000;
+    } else {
+        host_fatal(host, error);
+    }
+}
+
+void tables_reported(struct host *host, const struct tables_job *job, const struct tables_report *report)
+{
+    struct tables *tables = host->tables;
+    tables->busy = false;
+    if (report->error.code != ERROR_OK)
+        refused(host, job, &report->error);
+    else if (job->kind == TABLES_WRITE)
+        written(host, job, report);
+    else
+        opened(host, job, report);
+    if (report->error.code == ERROR_OK) tables->unused_bytes = report->unused_bytes;
+    tables->long_us = 0;
+    tables->full = report->error.code == ERROR_DISK_FULL;
+    if (job->kind != TABLES_WRITE || tables->frozen.size == 0) tables->frozen = (struct frozen){0};
+    verify(host);
+}
+
+void tables_queued(struct host *host, const struct tables_job *job, const struct tables_report *report)
+{
+    struct tables *tables = host->tables;
+    if (report->error.code != ERROR_OK) {
+        refused(host, job, &report->error);
+    } else if (!tables->queue_is_stale) {
+        const struct tables_job write = {.kind = TABLES_WRITE,
+                                         .position = job->position,
+                                         .offset = job->offset,
+                                         .size = job->bytes.size,
+                                         .checksum = hash_bytes(job->bytes.data, job->bytes.size)};
+        buffer_append(&tables->queue, &write, sizeof write);
+        buffer_consume(&tables->pending, write.size);
+        tables->queue_end += write.size;
+        tables->counted += write.size;
+    }
+    tables->queuing = tables->queue_is_stale = false;
+    tables->full = report->error.code == ERROR_DISK_FULL;
+}
+
+/* ---- copies ---- */
+
+bool tables_may_freeze(const struct host *host)
+{
+    const struct frozen *frozen = &host->tables->frozen;
+    bool asked = frozen->asked_us != 0 && host->now_us < frozen->asked_us + timeouts_us(host, SHARED_TIMEOUTS);
+    return may_write(host) && !has_backlog(host->tables) && tables_offer(host) != 0 &&
+           (frozen->copy == 0 || (!asked && !backups_read(host)));
+}
+
+void tables_freeze(struct host *host)
+{
+    struct frozen *frozen = &host->tables->frozen;
+    if (!tables_may_freeze(host) || (frozen->copy != 0 && frozen->index == tables_offer(host))) return;
+    *frozen = (struct frozen){.copy = random_next(&host->random) >> 1 | 1, .index = tables_offer(host)};
+    write_next(host, frozen->copy);
+}
+
+void host_tables_hold(struct host *host, uint64_t copy, int change)
+{
+    struct frozen *frozen = &host->tables->frozen;
+    if (frozen->copy != copy) return;
+    frozen->backups += (unsigned)change;
+    frozen->backup_until_us = host->now_us + BACKUP_IDLE_US;
+}
+
+/* ---- readers ---- */
+
+struct host_tables host_tables(const struct host *host)
+{
+    const struct tables *tables = host->tables;
+    bool readable = is_whole(tables) && tables->verified && !restoring(host) && state_trusted(host);
+    return (struct host_tables){
+        .declared = tables->declared,
+        .readable = readable,
+        .lacking = host->lacks_rows,
+        .full = tables->full,
+        .delayed = write_is_long(host) || tables->queue.size > 0,
+        .reached = !readable            ? 0
+                   : tables->first != 0 ? tables->first - 1
+                                        : host->apply->applied,
+        .generation = tables->generation,
+        .copied_bytes = tables->fetch.stage != FETCH_NONE ? tables->fetch.offset : 0,
+        .copy_bytes = tables->fetch.stage != FETCH_NONE ? tables->fetch.size : 0,
+    };
+}

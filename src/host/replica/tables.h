@@ -1,0 +1,120 @@
+/*
+ * The app's SQL tables on this node. tables.c keeps the file in step with the state, and members/copies.c fetches and
+ * serves copies of it. The README of this folder has the rules.
+ */
+#ifndef MOONCLAVE_HOST_REPLICA_TABLES_H
+#define MOONCLAVE_HOST_REPLICA_TABLES_H
+
+#include "host/core/core.h"
+
+struct tables {
+    bool declared; /* the app has or has had tables, as of the applied entry: the same on every node */
+    bool active;   /* this node needs the file */
+
+    /* The file. At most one job that changes it is pending. */
+    bool open, busy;
+    bool verified; /* the state has passed the file's position, with the same hash */
+    bool discards; /* the file is wrong, and is set aside next */
+    bool full;     /* the last job has found the disk full */
+    struct tables_position file;
+    raft_index synced;
+    uint64_t unused_bytes;            /* within the file */
+    uint64_t rest_until_us, again_us; /* no write that can wait begins before the first, and no job before the second */
+    uint64_t generation;
+    bool exists[TABLES_FILES]; /* this other file may exist, and is deleted when it is no longer used */
+
+    /* The file must have the entries up to `base`. The changes of those applied since are, oldest first, in `batch`, in
+     * the queue on the disk, and in `pending`. */
+    raft_index base;
+    struct buffer batch; /* is being written, or must be written again */
+    struct tables_position batch_position;
+    struct buffer queue; /* an array of the WRITE jobs that take their changes from there */
+    uint64_t queue_end;  /* the size of its file */
+    bool queuing;        /* a job appends the first bytes of `pending` to it */
+    bool queue_is_stale; /* those bytes were dropped meanwhile */
+    struct buffer pending;
+    uint64_t counted;           /* bytes before `pending` that hold up commands */
+    uint64_t long_us;           /* when the pending write counts as long; 0: there is none */
+    unsigned long_writes;       /* since the writer has last kept up */
+    raft_index first;           /* no earlier entry has unwritten changes; 0: none has */
+    raft_index wanted, to_sync; /* a reader waits for this index; a snapshot waits for that one */
+    raft_index to_freeze;       /* another node has asked for a copy that has this index; 0: none */
+
+    uint64_t hold_until_us; /* a follower has asked this node to keep offering the same snapshot */
+
+    uint64_t changed; /* the tables_bit of each table that has changed since the live queries last looked */
+
+    /* A restore has replaced the state at `restored`, so the file must be replaced by the backup's. */
+    bool restores;
+    struct tables_position restored, backup;
+    struct buffer schema; /* the change that creates the app's tables, in case the backup has no file */
+
+    /* The copy that this node gives out. */
+    struct frozen {
+        uint64_t copy; /* its number; 0: none */
+        raft_index index;
+        uint64_t size;     /* 0: the file is being frozen */
+        uint64_t asked_us; /* when another node has last asked for it */
+        uint64_t until_us;
+        uint64_t reading; /* the round whose pieces are being read; 0: none */
+        unsigned backups; /* the number of backups that are reading it */
+        uint64_t backup_until_us;
+    } frozen;
+
+    /* The copy that this node fetches. */
+    struct fetch {
+        enum { FETCH_NONE, FETCH_RECEIVING, FETCH_CHECKING, FETCH_CHECKED } stage;
+        uint64_t round, attempts;
+        struct raft_id source;
+        uint64_t copy, size, offset; /* copy 0: the source has not answered yet */
+        uint64_t end;                /* of the current window; UINT64_MAX: the source has not begun to send it */
+        raft_index index;
+        unsigned writing; /* pending jobs */
+        uint64_t again_us, moved_us;
+        raft_index offered; /* the snapshot that the leader has last offered, and when */
+        uint64_t offered_us;
+    } fetch;
+
+    /* The file of a backup that an operator sends before a restore. */
+    struct upload {
+        uint64_t id, size;
+        uint64_t active_us; /* the last request; 0: none since the start */
+        bool busy;
+        struct tables_position checked; /* index 0: not yet */
+        struct error error;
+    } upload;
+};
+
+/* ---- following the state ---- */
+void tables_applied(struct host *host, raft_index index);                          /* Takes that entry's changes. */
+void tables_start_from(struct host *host, const struct raft_snapshot_meta *meta);  /* That snapshot is restored next. */
+void tables_take_backup(struct host *host, const struct raft_snapshot_meta *meta); /* A restore is committed. */
+void tables_discard(struct host *host, const char *why);
+bool tables_turn(struct host *host);
+uint64_t tables_wakes_us(const struct host *host);
+void tables_reported(struct host *host, const struct tables_job *job, const struct tables_report *report);
+void tables_queued(struct host *host, const struct tables_job *job, const struct tables_report *report);
+void tables_free_changes(struct tables *tables);
+void tables_tidy(struct host *host, enum tables_file file, bool is_used); /* Deletes a file once it is not used. */
+void tables_submit(struct host *host, const struct tables_job *job);
+
+bool tables_let_apply(const struct host *host);
+bool tables_let_propose(const struct host *host);
+/* Returns whether the file durably has the entries up to `index`, or need not. Otherwise it is synced soon. */
+bool tables_sync(struct host *host, raft_index index);
+
+/* ---- copies ---- */
+/* Returns the index of the copy that this node could give out now, or 0. It may be ahead of the state: a leader that
+ * has restarted may commit nothing until a follower has that copy. */
+raft_index tables_offer(const struct host *host);
+bool tables_may_freeze(const struct host *host);
+void tables_freeze(struct host *host); /* Freezes the file at that index, if tables_may_freeze. */
+
+/* ---- tables_upload.c ---- */
+void upload_route(struct host *host, struct waiter *waiter, struct slice arguments);
+void upload_reported(struct host *host, const struct tables_job *job, const struct tables_report *report);
+void upload_expire(struct host *host);
+/* Checks that this node has the rows that go with a backup's snapshot. Fails with CONFLICT. */
+enum error_code upload_check(const struct host *host, const struct raft_snapshot_meta *meta, struct error *error);
+
+#endif

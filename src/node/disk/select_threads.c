@@ -1,0 +1,281 @@
+/*
+ * See select_threads.h. Each thread has its own read-only connection. A timer watches the SELECTs that run.
+ *
+ * Reports must not keep short SELECTs waiting. So only LONG_MAX_RUNNING of them may run for longer than SHORT_US. Any
+ * other that takes so long is interrupted, and begins again when it is its turn among the long ones.
+ *
+ * SQLite cannot reuse the WAL while a reader needs a part of it. Long SELECTs that overlap would let it grow without
+ * end. So once they are in the writer's way, those that join them are guests. When only guests are left, they are
+ * interrupted, and begin again after a pause in which the writer empties the WAL.
+ */
+#include "node/disk/select_threads.h"
+
+#include "base/memory.h"
+#include "store/tables/reader.h"
+
+#include <assert.h>
+#include <sys/queue.h>
+
+#define THREADS          4
+#define LONG_MAX_RUNNING 2
+#define TICK_MS          25
+#define SHORT_US         100000
+#define PAUSE_US         500000
+
+struct job {
+    TAILQ_ENTRY(job) link;
+    struct host_select select; /* its bytes follow the struct */
+    struct select_outcome outcome;
+    uint64_t began_us;
+    bool is_long;   /* it has run for SHORT_US */
+    bool is_guest;  /* it is long, and has begun while the writer was waiting */
+    bool yields;    /* it is being interrupted to wait for its turn */
+    bool cancelled; /* it is being interrupted for good */
+};
+TAILQ_HEAD(jobs, job);
+
+struct thread {
+    struct select_threads *all;
+    uv_thread_t id;
+    struct tables_reader *reader;
+    struct job *job; /* null: the thread is idle */
+};
+
+struct select_threads {
+    struct net *net;
+    uv_timer_t timer;
+
+    uv_mutex_t mutex; /* guards the fields below, and each thread's job */
+    uv_cond_t changed, ran;
+    struct thread threads[THREADS];
+    struct jobs fresh, long_ones, ended;
+    size_t running, long_running, guests; /* each is a part of the one before */
+    bool crowded;                         /* the writer waits for the long SELECTs to end */
+    uint64_t pause_until_us;              /* no long SELECT starts before this */
+    bool excluded, stopping;
+};
+
+static void job_free(struct job *job)
+{
+    buffer_deinit(&job->outcome.body);
+    memory_free(job);
+}
+
+/* ---- the threads: they hold the mutex, except while they wait or run a SELECT ---- */
+
+static bool admits_long(const struct select_threads *all)
+{
+    return all->long_running < LONG_MAX_RUNNING && net_now_us() >= all->pause_until_us;
+}
+
+static void begin_long(struct select_threads *all, struct job *job)
+{
+    job->is_long = true;
+    job->is_guest = all->crowded && all->long_running > 0;
+    all->long_running++;
+    all->guests += job->is_guest;
+}
+
+static void end_long(struct select_threads *all, const struct job *job)
+{
+    all->long_running--;
+    all->guests -= job->is_guest;
+    if (all->crowded && all->long_running == all->guests) all->pause_until_us = net_now_us() + PAUSE_US;
+}
+
+static struct job *take(struct select_threads *all)
+{
+    if (all->excluded) return NULL;
+    struct jobs *jobs = !TAILQ_EMPTY(&all->long_ones) && admits_long(all) ? &all->long_ones : &all->fresh;
+    struct job *job = TAILQ_FIRST(jobs);
+    if (job != NULL) TAILQ_REMOVE(jobs, job, link);
+    return job;
+}
+
+static void run(struct thread *thread, struct job *job)
+{
+    struct select_threads *all = thread->all;
+    job->began_us = net_now_us();
+    all->running++;
+    if (job->is_long) begin_long(all, job);
+    uv_mutex_unlock(&all->mutex);
+    tables_reader_select(thread->reader, job->select.bytes, job->select.bytes_max, &job->outcome);
+    job->outcome.took_us = net_now_us() - job->began_us;
+    uv_mutex_lock(&all->mutex);
+    all->running--;
+    if (job->is_long) end_long(all, job);
+    if (job->cancelled) {
+        job_free(job);
+    } else if (job->yields && job->outcome.code == ERROR_TIMEOUT) {
+        buffer_deinit(&job->outcome.body);
+        job->yields = false;
+        job->is_long = true;
+        TAILQ_INSERT_TAIL(&all->long_ones, job, link);
+    } else {
+        if (TAILQ_EMPTY(&all->ended)) net_wake(all->net);
+        TAILQ_INSERT_TAIL(&all->ended, job, link);
+    }
+}
+
+static void thread_main(void *context)
+{
+    struct thread *thread = context;
+    struct select_threads *all = thread->all;
+    uv_mutex_lock(&all->mutex);
+    while (!all->stopping) {
+        if ((thread->job = take(all)) == NULL) uv_cond_wait(&all->changed, &all->mutex);
+        if (thread->job != NULL) run(thread, thread->job);
+        thread->job = NULL;
+        uv_cond_signal(&all->ran);
+    }
+    uv_mutex_unlock(&all->mutex);
+}
+
+/* ---- the event loop's thread ---- */
+
+static void watch(struct select_threads *all, const struct thread *thread)
+{
+    struct job *job = thread->job;
+    uint64_t ran_us = net_now_us() - job->began_us;
+    if (ran_us >= SHORT_US && !job->is_long && !job->yields) {
+        job->yields = !TAILQ_EMPTY(&all->long_ones) || !admits_long(all);
+        if (!job->yields) begin_long(all, job);
+    }
+    if (job->is_guest && all->long_running == all->guests) job->yields = true;
+    if (job->cancelled || job->yields || ran_us >= job->select.ms_max * 1000) tables_reader_interrupt(thread->reader);
+}
+
+static void tick(uv_timer_t *timer)
+{
+    struct select_threads *all = timer->data;
+    uv_mutex_lock(&all->mutex);
+    for (size_t i = 0; i < THREADS; i++) {
+        if (all->threads[i].job != NULL) watch(all, &all->threads[i]);
+    }
+    if (!TAILQ_EMPTY(&all->long_ones))
+        uv_cond_signal(&all->changed);
+    else if (all->running == 0 && TAILQ_EMPTY(&all->fresh))
+        uv_timer_stop(timer);
+    uv_mutex_unlock(&all->mutex);
+}
+
+struct select_threads *select_threads_new(uv_loop_t *loop, struct net *net, const char *folder)
+{
+    const uv_thread_options_t options = {.flags = UV_THREAD_HAS_STACK_SIZE, .stack_size = 8u << 20};
+    struct select_threads *all = memory_zero(1, sizeof *all);
+    all->net = net;
+    TAILQ_INIT(&all->fresh);
+    TAILQ_INIT(&all->long_ones);
+    TAILQ_INIT(&all->ended);
+    int status = uv_timer_init(loop, &all->timer);
+    all->timer.data = all;
+    if (status == 0) status = uv_mutex_init(&all->mutex);
+    if (status == 0) status = uv_cond_init(&all->changed);
+    if (status == 0) status = uv_cond_init(&all->ran);
+    for (struct thread *thread = all->threads; status == 0 && thread < all->threads + THREADS; thread++) {
+        *thread = (struct thread){.all = all, .reader = tables_reader_new(folder)};
+        status = uv_thread_create_ex(&thread->id, &options, thread_main, thread);
+    }
+    assert(status == 0);
+    return all;
+}
+
+void select_threads_submit(struct select_threads *all, const struct host_select *select)
+{
+    struct job *job = memory_zero(1, sizeof *job + select->bytes.size);
+    job->select = *select;
+    job->select.bytes.data = memcpy(job + 1, select->bytes.data, select->bytes.size);
+    if (!uv_is_active((uv_handle_t *)&all->timer)) uv_timer_start(&all->timer, tick, TICK_MS, TICK_MS);
+    uv_mutex_lock(&all->mutex);
+    TAILQ_INSERT_TAIL(&all->fresh, job, link);
+    uv_cond_signal(&all->changed);
+    uv_mutex_unlock(&all->mutex);
+}
+
+/* Frees the job with this token, or with 0 all jobs. */
+static void drop(struct jobs *jobs, uint64_t token)
+{
+    for (struct job *job = TAILQ_FIRST(jobs), *next; job != NULL; job = next) {
+        next = TAILQ_NEXT(job, link);
+        if (token != 0 && job->select.token != token) continue;
+        TAILQ_REMOVE(jobs, job, link);
+        job_free(job);
+        if (token != 0) return;
+    }
+}
+
+void select_threads_cancel(struct select_threads *all, uint64_t token)
+{
+    uv_mutex_lock(&all->mutex);
+    drop(&all->fresh, token);
+    drop(&all->long_ones, token);
+    drop(&all->ended, token);
+    for (struct thread *thread = all->threads; thread < all->threads + THREADS; thread++) {
+        if (thread->job == NULL || thread->job->select.token != token) continue;
+        thread->job->cancelled = true;
+        tables_reader_interrupt(thread->reader);
+    }
+    uv_mutex_unlock(&all->mutex);
+}
+
+/* The jobs are taken one by one, because the host may cancel others meanwhile. */
+void select_threads_collect(struct select_threads *all, struct host *host)
+{
+    for (;;) {
+        uv_mutex_lock(&all->mutex);
+        struct job *job = TAILQ_FIRST(&all->ended);
+        if (job != NULL) TAILQ_REMOVE(&all->ended, job, link);
+        uv_mutex_unlock(&all->mutex);
+        if (job == NULL) return;
+        host_selected(host, job->select.token, &job->outcome);
+        job_free(job);
+    }
+}
+
+void select_threads_exclude(struct select_threads *all, bool excluded)
+{
+    uv_mutex_lock(&all->mutex);
+    all->excluded = excluded;
+    for (struct thread *thread = all->threads; excluded && thread < all->threads + THREADS; thread++) {
+        while (thread->job != NULL) {
+            thread->job->yields = true;
+            tables_reader_interrupt(thread->reader);
+            uv_cond_timedwait(&all->ran, &all->mutex, TICK_MS * UINT64_C(1000000));
+        }
+        tables_reader_close(thread->reader);
+    }
+    uv_cond_broadcast(&all->changed);
+    uv_mutex_unlock(&all->mutex);
+}
+
+bool select_threads_make_way(struct select_threads *all)
+{
+    uv_mutex_lock(&all->mutex);
+    bool crowded = all->crowded = all->long_running > 0;
+    if (!crowded) all->pause_until_us = net_now_us() + PAUSE_US;
+    uv_mutex_unlock(&all->mutex);
+    return !crowded;
+}
+
+static void closed(uv_handle_t *timer)
+{
+    memory_free(timer->data);
+}
+
+void select_threads_close(struct select_threads *all)
+{
+    select_threads_exclude(all, true);
+    select_threads_cancel(all, 0);
+    uv_mutex_lock(&all->mutex);
+    all->stopping = true;
+    uv_cond_broadcast(&all->changed);
+    uv_mutex_unlock(&all->mutex);
+    for (size_t i = 0; i < THREADS; i++) {
+        uv_thread_join(&all->threads[i].id);
+        tables_reader_free(all->threads[i].reader);
+    }
+    uv_cond_destroy(&all->changed);
+    uv_cond_destroy(&all->ran);
+    uv_mutex_destroy(&all->mutex);
+    uv_close((uv_handle_t *)&all->timer, closed);
+}

@@ -1,0 +1,163 @@
+/*
+ * The threads that write the SQL tables (host_ports.tables): one does the jobs on the queue of changes, and one all
+ * others. They start with the first job, so a node whose app has no tables has none. The loop collects their reports.
+ */
+#include "node/internal.h"
+
+#include "base/memory.h"
+#include "node/disk/select_threads.h"
+#include "store/tables/tables.h"
+
+#include <assert.h>
+
+struct work {
+    STAILQ_ENTRY(work) link;
+    struct tables_job job; /* its bytes follow the struct */
+    struct tables_report report;
+};
+
+STAILQ_HEAD(work_list, work);
+
+struct lane {
+    struct tables_thread *thread;
+    uv_thread_t id;
+    uv_cond_t has_work;
+    struct work_list queue;
+};
+
+struct tables_thread {
+    struct net *net;
+    struct store_tables *tables; /* only the lanes use it */
+    struct select_threads *readers;
+    atomic_bool stopping;
+
+    uv_mutex_t mutex; /* guards the lists */
+    struct lane lanes[2];
+    struct work_list done;
+};
+
+static void lane_main(void *context)
+{
+    struct lane *lane = context;
+    struct tables_thread *thread = lane->thread;
+    uv_mutex_lock(&thread->mutex);
+    while (!atomic_load(&thread->stopping)) {
+        struct work *work = STAILQ_FIRST(&lane->queue);
+        if (work == NULL) {
+            uv_cond_wait(&lane->has_work, &thread->mutex);
+            continue;
+        }
+        STAILQ_REMOVE_HEAD(&lane->queue, link);
+        uv_mutex_unlock(&thread->mutex);
+        store_tables_run(thread->tables, &work->job, &work->report);
+        uv_mutex_lock(&thread->mutex);
+        STAILQ_INSERT_TAIL(&thread->done, work, link);
+        net_wake(thread->net);
+    }
+    uv_mutex_unlock(&thread->mutex);
+}
+
+static void exclude_readers(void *readers, bool excluded)
+{
+    select_threads_exclude(readers, excluded);
+}
+
+static bool make_way(void *readers)
+{
+    return select_threads_make_way(readers);
+}
+
+static struct tables_thread *start(struct node *node)
+{
+    struct tables_thread *thread = memory_zero(1, sizeof *thread);
+    thread->net = node->net;
+    thread->readers = select_threads_new(&node->loop, node->net, node->options->data);
+    thread->tables = store_tables_new(&(struct store_tables_options){.folder = node->options->data,
+                                                                     .context = thread->readers,
+                                                                     .exclude_readers = exclude_readers,
+                                                                     .make_way = make_way,
+                                                                     .stopping = &thread->stopping});
+    STAILQ_INIT(&thread->done);
+    int status = uv_mutex_init(&thread->mutex);
+    for (struct lane *lane = thread->lanes; status == 0 && lane < thread->lanes + 2; lane++) {
+        lane->thread = thread;
+        STAILQ_INIT(&lane->queue);
+        status = uv_cond_init(&lane->has_work);
+        if (status == 0) status = uv_thread_create(&lane->id, lane_main, lane);
+    }
+    assert(status == 0);
+    return thread;
+}
+
+void tables_thread_submit(void *context, const struct tables_job *job)
+{
+    struct node *node = context;
+    if (node->tables_thread == NULL) node->tables_thread = start(node);
+    struct tables_thread *thread = node->tables_thread;
+    struct lane *lane = &thread->lanes[job->file == TABLES_QUEUE];
+    struct work *work = memory_alloc(sizeof *work + job->bytes.size);
+    *work = (struct work){.job = *job};
+    if (job->bytes.size > 0) work->job.bytes.data = memcpy(work + 1, job->bytes.data, job->bytes.size);
+    uv_mutex_lock(&thread->mutex);
+    STAILQ_INSERT_TAIL(&lane->queue, work, link);
+    uv_cond_signal(&lane->has_work);
+    uv_mutex_unlock(&thread->mutex);
+}
+
+void tables_thread_select(void *node, const struct host_select *select)
+{
+    select_threads_submit(((struct node *)node)->tables_thread->readers, select);
+}
+
+void tables_thread_cancel_select(void *node, uint64_t token)
+{
+    select_threads_cancel(((struct node *)node)->tables_thread->readers, token);
+}
+
+static void free_first(struct work_list *list)
+{
+    struct work *work = STAILQ_FIRST(list);
+    STAILQ_REMOVE_HEAD(list, link);
+    buffer_deinit(&work->report.bytes);
+    memory_free(work);
+}
+
+/* The host names a peer in each of its reads. The other reads are for backups. */
+void tables_thread_collect(struct node *node)
+{
+    struct tables_thread *thread = node->tables_thread;
+    struct work_list done = STAILQ_HEAD_INITIALIZER(done);
+    if (thread == NULL) return;
+    select_threads_collect(thread->readers, node->host);
+    uv_mutex_lock(&thread->mutex);
+    STAILQ_CONCAT(&done, &thread->done);
+    uv_mutex_unlock(&thread->mutex);
+    for (const struct work *work; (work = STAILQ_FIRST(&done)) != NULL; free_first(&done)) {
+        if (work->job.kind == TABLES_READ && work->job.peer[0] == 0)
+            backups_read_tables(node, work->job.token, &work->report);
+        else
+            host_tables_done(node->host, &work->job, &work->report);
+    }
+}
+
+/* The jobs that are left are dropped: the log has their rows. */
+void tables_thread_close(struct node *node)
+{
+    struct tables_thread *thread = node->tables_thread;
+    if (thread == NULL) return;
+    atomic_store(&thread->stopping, true);
+    for (struct lane *lane = thread->lanes; lane < thread->lanes + 2; lane++) {
+        uv_mutex_lock(&thread->mutex);
+        uv_cond_signal(&lane->has_work);
+        uv_mutex_unlock(&thread->mutex);
+        uv_thread_join(&lane->id);
+        uv_cond_destroy(&lane->has_work);
+        while (!STAILQ_EMPTY(&lane->queue)) free_first(&lane->queue);
+    }
+    select_threads_close(thread->readers);
+    store_tables_free(thread->tables);
+    while (!STAILQ_EMPTY(&thread->done)) free_first(&thread->done);
+    uv_mutex_destroy(&thread->mutex);
+    memory_free(thread);
+    node->tables_thread = NULL;
+}

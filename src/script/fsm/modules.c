@@ -1,0 +1,156 @@
+/*
+ * What modules need of the host: savepoints, a stop that no pcall catches, and the functions from which
+ * lua/moonclave/app.lua makes fsm.use. Each protected call here has the arguments and the results of xpcall.
+ */
+#include "script/fsm/internal.h"
+
+#define SAVEPOINT_STEPS 20
+
+/* ---- savepoints ---- */
+
+/* Undoes what a savepoint has added to the changes of SQL tables. `before` is a copy from its beginning. */
+static void restore_rows(struct fsm *fsm, const struct fsm_rows *before)
+{
+    const bool is_same_entry = fsm->rows.index == before->index;
+    fsm->rows.changes.size = is_same_entry ? before->changes.size : 0;
+    fsm->rows.puts = is_same_entry ? before->puts : 0;
+    if (!rows_are_pending(fsm)) rows_end(fsm, false);
+}
+
+/* Makes the prepared call, and undoes its changes if it raises. Returns Lua's status. *written is state_written from
+ * before the undoing. */
+static int run_undoably(struct fsm *fsm, uint64_t *written)
+{
+    const struct fsm_rows rows = fsm->rows;
+    const size_t published = fsm->published.size, begun = state_savepoint_begin(fsm->state);
+    const uint64_t overdraft_percent = fsm->overdraft_percent;
+    struct state_table *detached = fsm->detached ? state_copy(fsm->detached) : NULL; /* It is in no undo log. */
+    const int status = sandbox_xpcall_run(fsm->L);
+    *written = state_written(fsm->state);
+    state_savepoint_end(fsm->state, begun, status == LUA_OK);
+    struct state_table *unused = status == LUA_OK ? detached : fsm->detached;
+    if (unused) state_discard(unused);
+    if (status == LUA_OK) return status;
+    fsm->detached = detached;
+    fsm->published.size = published;
+    fsm->overdraft_percent = overdraft_percent;
+    restore_rows(fsm, &rows);
+    return status;
+}
+
+static int run_savepoint(lua_State *L, int64_t steps)
+{
+    struct fsm *fsm = fsm_of(L);
+    sandbox_xpcall_prepare(L);
+    budget_charge(L, SAVEPOINT_STEPS);
+    if (fsm->detached) /* run_undoably copies it. */
+        budget_charge(L, FSM_ITEM_STEPS * state_count(fsm->detached) + state_weight(fsm->detached) / BYTES_PER_STEP);
+    const struct budget_share share = budget_begin_share(&fsm->budget, steps);
+    const bool may_write = fsm->mode != FSM_QUERY;
+    uint64_t written = 0;
+    const int status = may_write ? run_undoably(fsm, &written) : sandbox_xpcall_run(L);
+    budget_end_share(&fsm->budget, share);
+    const bool goes_on = status != LUA_ERRMEM && fsm->budget.stop == BUDGET_RUNS;
+    if (may_write && status != LUA_OK && goes_on) fsm_charge_written(L, written);
+    return sandbox_xpcall_results(L, status);
+}
+
+static int savepoint(lua_State *L)
+{
+    return run_savepoint(L, INT64_MAX);
+}
+
+static int limited(lua_State *L)
+{
+    const lua_Integer steps = luaL_checkinteger(L, 1);
+    luaL_argcheck(L, steps >= STEPS_PER_TICK, 1, "at least 1000 steps expected");
+    luaL_checktype(L, 3, LUA_TFUNCTION);
+    lua_remove(L, 1);
+    return run_savepoint(L, steps);
+}
+
+/* ---- stopping ---- */
+
+/* A __close may call this while an outer call is stopping. */
+static int stoppable(lua_State *L)
+{
+    struct budget *budget = budget_of(L);
+    const bool was_stopping = budget->stopping, was_pure = fsm_of(L)->is_pure;
+    sandbox_xpcall_prepare(L);
+    budget->stopping = false;
+    budget->stoppables++;
+    const int status = sandbox_xpcall_run(L);
+    const bool stopped = budget->stopping;
+    budget->stoppables--;
+    budget->stopping = was_stopping;
+    fsm_of(L)->is_pure = was_pure;
+    if (!stopped || status != LUA_ERRRUN || budget->stop != BUDGET_RUNS) return sandbox_xpcall_results(L, status);
+    lua_pushnil(L);
+    return 1;
+}
+
+static int stop(lua_State *L)
+{
+    if (budget_of(L)->stoppables == 0) return sandbox_raise(L, "moonclave.stop works only within moonclave.stoppable");
+    budget_of(L)->stopping = true;
+    lua_pushliteral(L, "stopped");
+    return lua_error(L);
+}
+
+static int pure(lua_State *L)
+{
+    luaL_argcheck(L, lua_isnone(L, 1) || budget_of(L)->stoppables > 0, 1, "it works only within moonclave.stoppable");
+    if (!lua_isnone(L, 1)) fsm_of(L)->is_pure = lua_toboolean(L, 1);
+    lua_pushboolean(L, fsm_of(L)->is_pure);
+    return 1;
+}
+
+const luaL_Reg fsm_control_functions[] = {{"savepoint", savepoint}, {"limited", limited}, {"stoppable", stoppable},
+                                          {"stop", stop},           {"pure", pure},       {NULL, NULL}};
+
+/* ---- for lua/moonclave/app.lua ---- */
+
+/* Works like xpcall, but the function can only do what a query can. */
+static int read_only(lua_State *L)
+{
+    const enum fsm_mode mode = fsm_of(L)->mode;
+    sandbox_xpcall_prepare(L);
+    fsm_of(L)->mode = FSM_QUERY;
+    const int status = sandbox_xpcall_run(L);
+    fsm_of(L)->mode = mode;
+    return sandbox_xpcall_results(L, status);
+}
+
+/* prepare(is_query, name, arguments) -> the state, and the arguments as if a client had sent them; or nil, and what is
+ * wrong with them */
+static int prepare(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    const struct fsm_function *function =
+        fsm_find(lua_toboolean(L, 1) ? &fsm->queries : &fsm->commands, sandbox_check_text(L, 2));
+    luaL_argcheck(L, function != NULL, 2, "the name of a command or query expected");
+    lua_settop(L, 3);
+    buffer_clear(&fsm->scratch);
+    fsm_encode_charged(L, 3, &fsm->scratch);
+    fsm_push_table(fsm, state_root(fsm->state));
+    fsm_check_unpacked(L, buffer_slice(&fsm->scratch));
+    const char *objection = fsm_push_declared_arguments(L, function, buffer_slice(&fsm->scratch));
+    if (!objection) return 2;
+    lua_pushnil(L);
+    lua_pushfstring(L, "%s", objection);
+    return 2;
+}
+
+int fsm_assemble(lua_State *L, int app)
+{
+    lua_newtable(L);
+    const int assembly = lua_gettop(L);
+    fsm_of(L)->is_assembled = luaL_getmetafield(L, app, "__assemble") != LUA_TNIL;
+    if (!fsm_of(L)->is_assembled) return assembly;
+    lua_pushvalue(L, assembly);
+    fsm_push_context(L);
+    lua_pushcfunction(L, prepare);
+    lua_pushcfunction(L, read_only);
+    lua_call(L, 4, 0);
+    return assembly;
+}

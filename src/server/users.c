@@ -1,0 +1,176 @@
+/* See users.h. The hash of an answer's credentials chooses WAYS slots, among which it replaces the oldest answer. */
+#include "server/users.h"
+
+#include "base/hash.h"
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "server/internal.h"
+
+#include <inttypes.h>
+
+#define SLOTS              32768
+#define WAYS               8
+#define REMEMBER_MS        5000
+#define REMEMBER_BYTES_MAX (32 << 20)
+
+struct answer {
+    uint64_t hash, until_ms;
+    struct blob *credentials; /* null: the slot is free */
+    struct blob *user;        /* null: the client is anonymous */
+};
+
+struct user_streams {
+    uint64_t owner;
+    size_t count;
+    LIST_ENTRY(user_streams) link;
+};
+
+struct users {
+    char headers[256]; /* of the last answer that was remembered; it ends with two zeros, for slice_is_listed */
+    size_t bytes;      /* of all answers */
+    struct answer answers[SLOTS];
+    LIST_HEAD(, user_streams) streams[SLOTS]; /* by owner */
+};
+
+void users_open(struct server *server)
+{
+    server->users = memory_zero(1, sizeof *server->users);
+}
+
+void users_close(struct server *server)
+{
+    users_forget(server, UINT64_MAX);
+    memory_free(server->users);
+}
+
+/* ---- answers ---- */
+
+static void forget(struct users *users, struct answer *answer)
+{
+    if (answer->credentials == NULL) return;
+    users->bytes -= answer->credentials->size + (answer->user != NULL ? answer->user->size : 0);
+    blob_unref(answer->credentials);
+    blob_unref(answer->user);
+    *answer = (struct answer){0};
+}
+
+void users_forget(struct server *server, uint64_t until_ms)
+{
+    struct users *users = server->users;
+    for (size_t i = 0; users != NULL && users->bytes > 0 && i < SLOTS; i++) {
+        if (users->answers[i].until_ms <= until_ms) forget(users, &users->answers[i]);
+    }
+}
+
+/* Returns the list of header names, and a line for each such header of the request. Uses the scratch buffer. */
+static struct slice credentials_of(struct server *server, const struct http_request *http)
+{
+    struct buffer *out = &server->scratch;
+    buffer_clear(out);
+    buffer_append(out, server->users->headers, strlen(server->users->headers) + 1);
+    for (const struct http_header *at = http->headers; at < http->headers + http->header_count; at++) {
+        if (!slice_is_listed(at->name, server->users->headers)) continue;
+        buffer_append_slice(out, at->name);
+        buffer_append_byte(out, ':');
+        buffer_append_slice(out, at->value);
+        buffer_append_byte(out, '\n');
+    }
+    return buffer_slice(out);
+}
+
+/* Returns the slot that has this hash, or else the one to replace. */
+static struct answer *slot_of(struct users *users, uint64_t hash)
+{
+    struct answer *first = &users->answers[hash % (SLOTS / WAYS) * WAYS], *best = first;
+    for (struct answer *at = first; at < first + WAYS && best->hash != hash; at++) {
+        if (at->hash == hash || at->until_ms < best->until_ms) best = at;
+    }
+    return best;
+}
+
+/* The hashes are compared first, so the time of the comparison tells nothing about another client's credentials. */
+bool users_recall(struct server *server, struct principal *principal, const struct http_request *http)
+{
+    struct slice credentials = credentials_of(server, http);
+    uint64_t hash = hash_bytes(credentials.data, credentials.size);
+    const struct answer *answer = slot_of(server->users, hash);
+    if (answer->hash != hash || answer->until_ms <= net_turn_ms(server->net) ||
+        !slice_equal(credentials, slice_of(answer->credentials->data, answer->credentials->size)))
+        return false;
+    return answer->user == NULL || auth_identify_user(server, principal, answer->user, NULL) == ERROR_OK;
+}
+
+/* Credentials that were not accepted are not remembered, because they may become valid at any moment. */
+static void remember(struct server *server, const struct http_request *http, struct blob *user)
+{
+    struct users *users = server->users;
+    struct slice credentials = credentials_of(server, http);
+    if (users->bytes > REMEMBER_BYTES_MAX || (user == NULL && credentials.size > strlen(users->headers) + 1)) return;
+    uint64_t hash = hash_bytes(credentials.data, credentials.size);
+    struct answer *answer = slot_of(users, hash);
+    forget(users, answer);
+    uint64_t until_ms = net_turn_ms(server->net) + REMEMBER_MS;
+    *answer = (struct answer){hash, until_ms, blob_new(credentials.data, credentials.size), blob_ref(user)};
+    users->bytes += credentials.size + (user != NULL ? user->size : 0);
+}
+
+enum error_code users_take(struct server *server, struct principal *principal, const struct http_request *http,
+                           struct slice answer, bool current, struct error *error)
+{
+    const struct mp_limits limits = {.depth = VALUE_DEPTH_MAX, .elements = ACCESS_USER_MAX, .bytes = ACCESS_USER_MAX};
+    struct slice bytes, message;
+    enum error_code code = ERROR_OK;
+    if (mp_get_string(answer, "code", &bytes) && mp_get_string(answer, "message", &message)) {
+        if (!error_from_name((const char *)bytes.data, bytes.size, &code) || code == ERROR_OK) code = ERROR_INTERNAL;
+        message = utf8_for_message(message, ERROR_TEXT_MAX - 1);
+        return error_set(error, code, "%.*s", (int)message.size, (const char *)message.data);
+    }
+    struct blob *user = NULL;
+    if (mp_get_string(answer, "user", &bytes)) {
+        if (mp_check(bytes, &limits, NULL) != ERROR_OK || access_user_owner(bytes) == 0)
+            return error_set(error, ERROR_INTERNAL, "api.authenticate returned a user that is not valid");
+        user = blob_new(bytes.data, bytes.size);
+        code = auth_identify_user(server, principal, user, error);
+    }
+    if (code == ERROR_OK && current &&
+        mp_get_text(answer, "headers", server->users->headers, sizeof server->users->headers - 2))
+        remember(server, http, user);
+    blob_unref(user);
+    return code;
+}
+
+/* ---- streams ---- */
+
+enum error_code users_add_streams(struct server *server, struct principal *principal, size_t count, struct error *error)
+{
+    if (principal->access.role != ROLE_USER) return ERROR_OK;
+    uint64_t owner = access_owner(&principal->access), max = server->settings->user_streams_max;
+    struct user_streams *streams = LIST_FIRST(&server->users->streams[owner % SLOTS]);
+    while (streams != NULL && streams->owner != owner) streams = LIST_NEXT(streams, link);
+    if (count + (streams != NULL ? streams->count : 0) > max)
+        return error_set(error, ERROR_OVERLOADED,
+                         "a user may have %" PRIu64
+                         " live queries and streams on a node, and a query with large arguments counts as "
+                         "several: close some, or raise user_streams_max",
+                         max);
+    if (streams == NULL) {
+        streams = memory_zero(1, sizeof *streams);
+        streams->owner = owner;
+        LIST_INSERT_HEAD(&server->users->streams[owner % SLOTS], streams, link);
+    }
+    streams->count += count;
+    principal->streams = streams;
+    principal->stream_count += count;
+    return ERROR_OK;
+}
+
+void users_end_streams(struct principal *principal)
+{
+    struct user_streams *streams = principal->streams;
+    if (streams != NULL && (streams->count -= principal->stream_count) == 0) {
+        LIST_REMOVE(streams, link);
+        memory_free(streams);
+    }
+    principal->streams = NULL;
+    principal->stream_count = 0;
+}

@@ -1,0 +1,52 @@
+/*
+ * SELECTs on a node's SQL tables (host_ports.select). A SELECT is made at once, which is the earliest that the host
+ * allows, and is reported later. checks/machine.c has appended to its bytes what the machine knew when it wrote them.
+ */
+#include "sim/internal.h"
+
+#include "sim/disk/vfs_lossy.h"
+#include "store/tables/reader.h"
+#include "store/tables/tables.h"
+
+void selects_note(void *context, const struct host_select *select)
+{
+    struct sim_node *node = node_port(context);
+    if (!node) return;
+    struct sim *sim = node->sim;
+    struct sim_tables *tables = &node->disk.tables;
+    struct sim_select_origin origin;
+    struct select_outcome outcome;
+    memcpy(&origin, select->bytes.data + select->bytes.size - sizeof origin, sizeof origin);
+    if (sim_extension) sim_extension->rows_selected(node, origin.applied);
+    vfs_lossy_seed_sqlite(tables->vfs);
+    tables_select_on(store_tables_connection(tables->store), select->bytes, select->bytes_max, &outcome);
+    vfs_lossy_seed_sqlite(NULL);
+    TRACE(sim, node, "runs a SELECT at index %llu: %s", (unsigned long long)tables->index, error_name(outcome.code));
+    clients_selected(node, &origin, machine_reply_hash(outcome.code, buffer_slice(&outcome.body)));
+    outcome.took_us = 1 + draw(sim, STREAM_SELECTS, sim->plan.write_max_us + 1);
+    struct blob *report = blob_new_empty(sizeof outcome + outcome.body.size);
+    memcpy(report->data, &outcome, sizeof outcome);
+    memcpy(report->data + sizeof outcome, outcome.body.data, outcome.body.size);
+    world_push_to(node, outcome.took_us, EVENT_SELECTED, select->token)->data = report;
+    buffer_deinit(&outcome.body);
+}
+
+/* The host ignores the report of a SELECT that it has cancelled. */
+void selects_note_cancel(void *context, uint64_t token)
+{
+    (void)token;
+    node_port(context);
+}
+
+void selects_on_event(struct sim *sim, struct sim_event *event)
+{
+    struct sim_node *node = &sim->nodes[event->node];
+    struct blob *report = event->data;
+    struct select_outcome outcome;
+    memcpy(&outcome, report->data, sizeof outcome);
+    outcome.body.data = report->data + sizeof outcome;
+    node_enter(node);
+    host_selected(node->host, event->number, &outcome);
+    blob_unref(report);
+    node_leave(node);
+}

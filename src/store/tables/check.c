@@ -1,0 +1,51 @@
+/* Reads a whole file of tables, for `doctor` and for the simulator. */
+#include "store/tables/internal.h"
+
+static void write_value(struct buffer *out, sqlite3_stmt *row, int column)
+{
+    int type = sqlite3_column_type(row, column);
+    if (type == SQLITE_INTEGER) {
+        mp_write_integer(out, sqlite3_column_int64(row, column));
+    } else if (type == SQLITE_FLOAT) {
+        mp_write_float(out, sqlite3_column_double(row, column));
+    } else {
+        const void *bytes = sqlite3_column_blob(row, column);
+        mp_write_string(out, slice_of(bytes, (size_t)sqlite3_column_bytes(row, column)));
+    }
+}
+
+static int add_rows(sqlite3 *db, const char *table, struct tables_digest *digest)
+{
+    struct buffer value = {0};
+    sqlite3_stmt *row;
+    char *sql = sqlite3_mprintf("SELECT * FROM \"%w\"", table);
+    int result = sqlite3_prepare_v2(db, sql, -1, &row, NULL);
+    while (result == SQLITE_OK && sqlite3_step(row) == SQLITE_ROW) {
+        uint64_t cells = 0;
+        for (int i = 0; i < sqlite3_column_count(row); i++) {
+            if (sqlite3_column_type(row, i) == SQLITE_NULL) continue;
+            buffer_clear(&value);
+            write_value(&value, row, i);
+            cells += tables_cell_hash(slice_text(sqlite3_column_name(row, i)), buffer_slice(&value));
+        }
+        digest->rows++;
+        digest->hash += tables_row_hash(slice_text(table), cells);
+    }
+    sqlite3_free(sql);
+    buffer_deinit(&value);
+    return result != SQLITE_OK ? result : sqlite3_finalize(row);
+}
+
+int store_tables_digest(sqlite3 *db, struct tables_digest *digest)
+{
+    sqlite3_stmt *names;
+    *digest = (struct tables_digest){0};
+    int result = tables_read_position(db, &digest->position, NULL);
+    if (result != SQLITE_OK) return result;
+    result = sqlite3_prepare_v2(db, "SELECT name FROM sqlite_master WHERE type = 'table' AND name <> '_moonclave'", -1,
+                                &names, NULL);
+    while (result == SQLITE_OK && sqlite3_step(names) == SQLITE_ROW)
+        result = add_rows(db, (const char *)sqlite3_column_text(names, 0), digest);
+    int ended = sqlite3_finalize(names);
+    return result != SQLITE_OK ? result : ended;
+}

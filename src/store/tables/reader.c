@@ -1,0 +1,563 @@
+/*
+ * See reader.h. A read-only connection does not refuse enough: SQLite also calls transactions, ATTACH and settings
+ * read-only. So an authorizer allows only what a SELECT needs. Every table may be read: SQLite does not ask about all
+ * reads, and the file has only the app's rows, their schema and a log position.
+ */
+#include "store/tables/reader.h"
+
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "base/types/request.h"
+#include "base/types/rows.h"
+#include "store/file.h"
+#include "store/tables/tables.h"
+
+#include <assert.h>
+#include <ctype.h>
+#include <errno.h>
+#include <math.h>
+#include <sqlite3.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#define BUSY_MS             1000       /* a reader waits only while another connection recovers the WAL */
+#define COLUMNS_MAX         256        /* of a result */
+#define MEMORY_VALUES       4          /* a SELECT may hold so many values of the largest size, */
+#define MEMORY_BYTES        (32 << 20) /* and this much for pages and sorting */
+#define SIMULATED_STEPS_MAX 20000000   /* of SQLite's virtual machine: about a second */
+#define ONLY_SELECT         "only SELECT is allowed: commands write rows with ctx.sql.put and ctx.sql.delete"
+#define PAIRS_MAX           (INT64_C(1) << 32) /* of bytes that one call of a function may compare: some seconds */
+#define PATTERN_BYTES_MAX   256                /* of LIKE and GLOB: PAIRS_MAX for a value of 16 MiB */
+#define PRINTF_VALUES_MAX   32                 /* arguments, with the format; each call pays for all of them */
+#define PRINTF_DIGITS_MAX   (1 << 24)          /* the sum of the precisions in one format: about a tenth of a second */
+
+struct tables_reader {
+    const char *path;     /* null: the connection is borrowed */
+    sqlite3_mutex *mutex; /* guards changes of `db` against tables_reader_interrupt */
+    sqlite3 *db;          /* null: not open */
+    sqlite3 *plain;       /* an empty database, on which SQLite's own functions run for call_plain */
+    bool is_restricted;   /* the connection has the authorizer */
+    int64_t spare_bytes;  /* that SQLite may still allocate for the statement */
+    const char *denied;   /* why the authorizer has refused the statement, or null */
+};
+
+struct column {
+    struct slice name; /* first, for compare_columns */
+    int number;
+    bool is_boolean;
+};
+
+/* ---- memory ----
+ *
+ * SQLite limits each value, but not how many a statement holds at once. Its limit for the heap is for the whole
+ * process, so it would also fail the writes of the log. These functions limit only the thread that runs a SELECT. */
+
+static sqlite3_mem_methods allocator;      /* SQLite's own */
+static _Thread_local int64_t *spare_bytes; /* null: this thread has no limit now */
+
+static void *limited_malloc(int size)
+{
+    if (spare_bytes != NULL && size > *spare_bytes) return NULL;
+    void *block = allocator.xMalloc(size);
+    if (spare_bytes != NULL && block != NULL) *spare_bytes -= allocator.xSize(block);
+    return block;
+}
+
+static void limited_free(void *block)
+{
+    if (spare_bytes != NULL) *spare_bytes += allocator.xSize(block);
+    allocator.xFree(block);
+}
+
+static void *limited_realloc(void *block, int size)
+{
+    if (spare_bytes == NULL) return allocator.xRealloc(block, size);
+    const int before = allocator.xSize(block);
+    block = size > before && size - before > *spare_bytes ? NULL : allocator.xRealloc(block, size);
+    if (block != NULL) *spare_bytes -= allocator.xSize(block) - before;
+    return block;
+}
+
+void tables_reader_limit_memory(void)
+{
+    int status = sqlite3_config(SQLITE_CONFIG_GETMALLOC, &allocator);
+    sqlite3_mem_methods limited = allocator;
+    limited.xMalloc = limited_malloc;
+    limited.xFree = limited_free;
+    limited.xRealloc = limited_realloc;
+    if (status == SQLITE_OK) status = sqlite3_config(SQLITE_CONFIG_MALLOC, &limited);
+    assert(status == SQLITE_OK);
+}
+
+static int compile(struct tables_reader *reader, const char *text, size_t size, sqlite3_stmt **statement,
+                   const char **rest)
+{
+    spare_bytes = &reader->spare_bytes;
+    int status = sqlite3_prepare_v2(reader->db, text, (int)size, statement, rest);
+    spare_bytes = NULL;
+    return status;
+}
+
+static int step(struct tables_reader *reader, sqlite3_stmt *statement)
+{
+    spare_bytes = &reader->spare_bytes;
+    int status = sqlite3_step(statement);
+    spare_bytes = NULL;
+    return status;
+}
+
+/* ---- slow functions ----
+ *
+ * SQLite does not interrupt a function. Some compare each byte of one argument with each byte of another, and printf
+ * counts up to each precision in its format, even if the result is too long already. Either could take hours. They are
+ * replaced by functions that look at the arguments first, and then let SQLite compute the result. */
+
+static void call_plain(sqlite3_context *context, int count, sqlite3_value **values)
+{
+    sqlite3_stmt *call = sqlite3_user_data(context);
+    int status = SQLITE_OK;
+    for (int i = 0; i < count && status == SQLITE_OK; i++) status = sqlite3_bind_value(call, i + 1, values[i]);
+    if (status == SQLITE_OK && (status = sqlite3_step(call)) == SQLITE_ROW)
+        sqlite3_result_value(context, sqlite3_column_value(call, 0));
+    else
+        sqlite3_result_error_code(context, status);
+    sqlite3_reset(call);
+    sqlite3_clear_bindings(call);
+}
+
+static void call_search(sqlite3_context *context, int count, sqlite3_value **values)
+{
+    if ((int64_t)sqlite3_value_bytes(values[0]) * sqlite3_value_bytes(values[1]) > PAIRS_MAX)
+        sqlite3_result_error(context, "a function would search a long value for too long a text: shorten either", -1);
+    else
+        call_plain(context, count, values);
+}
+
+/* Each `*` takes an argument, and so does each conversion but %% and %n. */
+static double sum_precisions(const char *at, int count, sqlite3_value **values)
+{
+    double sum = 0;
+    for (int next = 1; (at = strchr(at, '%')) != NULL; at += *at != 0) {
+        for (at++; *at != 0 && strchr("-+ #!,l*.0123456789", *at) != NULL; at++) {
+            if (at[0] == '.' && isdigit((unsigned char)at[1])) sum += (double)strtoull(at + 1, NULL, 10);
+            if (at[0] == '*' && at[-1] == '.' && next < count) sum += fabs((double)sqlite3_value_int64(values[next]));
+            next += at[0] == '*';
+        }
+        next += *at != '%' && *at != 'n';
+    }
+    return sum;
+}
+
+/* The statement has more parameters than most calls. Those are NULL, which printf treats like missing arguments. */
+static void call_printf(sqlite3_context *context, int count, sqlite3_value **values)
+{
+    const char *format = count > 0 ? (const char *)sqlite3_value_text(values[0]) : NULL;
+    if (count > PRINTF_VALUES_MAX)
+        sqlite3_result_error(context, "printf has too many arguments: join the results of several calls", -1);
+    else if (format != NULL && sum_precisions(format, count, values) > PRINTF_DIGITS_MAX)
+        sqlite3_result_error(context, "the precisions in a format of printf are too large: lower them", -1);
+    else
+        call_plain(context, count, values);
+}
+
+static void finalize_call(void *call)
+{
+    sqlite3_finalize(call);
+}
+
+static int bound_functions(struct tables_reader *reader)
+{
+    static const struct {
+        const char *name;
+        int count; /* of arguments; -1: any */
+        void (*call)(sqlite3_context *, int, sqlite3_value **);
+    } functions[] = {
+        {"format", -1, call_printf}, {"instr", 2, call_search}, {"ltrim", 2, call_search}, {"printf", -1, call_printf},
+        {"replace", 3, call_search}, {"rtrim", 2, call_search}, {"trim", 2, call_search},  {"unhex", 2, call_search},
+    };
+    struct buffer sql = {0};
+    int status = sqlite3_open_v2(":memory:", &reader->plain, SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX, NULL);
+    for (size_t i = 0; status == SQLITE_OK && i < sizeof functions / sizeof *functions; i++) {
+        const int count = functions[i].count;
+        sqlite3_stmt *call;
+        buffer_clear(&sql);
+        buffer_append_format(&sql, "SELECT %s(?", functions[i].name);
+        for (int more = count < 0 ? PRINTF_VALUES_MAX : count; more > 1; more--) buffer_append_format(&sql, ", ?");
+        buffer_append_format(&sql, ")");
+        /* Older releases lack format and unhex. */
+        if (sqlite3_prepare_v2(reader->plain, (const char *)sql.data, (int)sql.size, &call, NULL) != SQLITE_OK)
+            continue;
+        status = sqlite3_create_function_v2(reader->db, functions[i].name, count, SQLITE_UTF8 | SQLITE_DETERMINISTIC,
+                                            call, functions[i].call, NULL, NULL, finalize_call);
+    }
+    buffer_deinit(&sql);
+    return status;
+}
+
+/* ---- the connection ---- */
+
+static int authorize(void *context, int action, const char *first, const char *second, const char *database,
+                     const char *view)
+{
+    (void)first, (void)database, (void)view;
+    struct tables_reader *reader = context;
+    const bool reads = action == SQLITE_SELECT || action == SQLITE_RECURSIVE || action == SQLITE_READ;
+    const char *denied = reads || action == SQLITE_FUNCTION ? NULL : ONLY_SELECT;
+    const struct slice function = slice_text(action == SQLITE_FUNCTION ? second : "-");
+    if (slice_is_listed(function, "fts3_tokenizer, load_extension")) denied = ONLY_SELECT;
+    if (slice_is_listed(function, "json_patch, jsonb_patch"))
+        denied = "json_patch could run for hours without a way to end it: use json_set and json_remove";
+    if (reader->denied == NULL) reader->denied = denied;
+    return denied != NULL ? SQLITE_DENY : SQLITE_OK;
+}
+
+static void set_connection(struct tables_reader *reader, sqlite3 *db)
+{
+    sqlite3_mutex_enter(reader->mutex);
+    sqlite3_close(reader->db);
+    reader->db = db;
+    sqlite3_mutex_leave(reader->mutex);
+}
+
+/* Some releases ask the authorizer for a write when they first use json_each, so that happens before it is set. */
+static int restrict_connection(struct tables_reader *reader)
+{
+    static const char *kept[] = {"json_each", "json_tree", NULL};
+    sqlite3 *db = reader->db;
+    int status = sqlite3_db_config(db, SQLITE_DBCONFIG_DQS_DML, 0, NULL);
+    if (status == SQLITE_OK) status = sqlite3_drop_modules(db, kept);
+    if (status == SQLITE_OK)
+        status = sqlite3_exec(db, "SELECT 1 FROM json_each('1'), json_tree('1')", NULL, NULL, NULL);
+    sqlite3_limit(db, SQLITE_LIMIT_COLUMN, COLUMNS_MAX);
+    sqlite3_limit(db, SQLITE_LIMIT_LIKE_PATTERN_LENGTH, PATTERN_BYTES_MAX);
+    if (status == SQLITE_OK) status = sqlite3_set_authorizer(db, authorize, reader);
+    reader->is_restricted = status == SQLITE_OK;
+    return status;
+}
+
+static int open_connection(struct tables_reader *reader)
+{
+    sqlite3 *db = NULL;
+    int status = sqlite3_open_v2(reader->path, &db, SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX, NULL);
+    if (status != SQLITE_OK) {
+        sqlite3_close(db);
+        return status;
+    }
+    set_connection(reader, db);
+    sqlite3_busy_timeout(db, BUSY_MS);
+    return bound_functions(reader);
+}
+
+struct tables_reader *tables_reader_new(const char *folder)
+{
+    struct tables_reader *reader = memory_zero(1, sizeof *reader);
+    reader->path = store_name_in(folder, TABLES_FILE);
+    reader->mutex = sqlite3_mutex_alloc(SQLITE_MUTEX_FAST);
+    return reader;
+}
+
+void tables_reader_close(struct tables_reader *reader)
+{
+    set_connection(reader, NULL);
+    sqlite3_close(reader->plain);
+    reader->plain = NULL;
+    reader->is_restricted = false;
+}
+
+void tables_reader_free(struct tables_reader *reader)
+{
+    tables_reader_close(reader);
+    sqlite3_mutex_free(reader->mutex);
+    sqlite3_free_filename((char *)(uintptr_t)reader->path);
+    memory_free(reader);
+}
+
+void tables_reader_interrupt(struct tables_reader *reader)
+{
+    sqlite3_mutex_enter(reader->mutex);
+    if (reader->db != NULL) sqlite3_interrupt(reader->db);
+    sqlite3_mutex_leave(reader->mutex);
+}
+
+/* ---- a statement ---- */
+
+/* COMMAND_FAILED stands for every mistake in the statement. */
+static enum error_code fail(const struct tables_reader *reader, int status, struct error *error)
+{
+    const char *text = reader->db != NULL ? sqlite3_errmsg(reader->db) : sqlite3_errstr(status);
+    switch (status & 0xff) {
+    case SQLITE_AUTH:
+    case SQLITE_ERROR:
+    case SQLITE_MISMATCH: return error_set(error, ERROR_COMMAND_FAILED, "%s", reader->denied ? reader->denied : text);
+    case SQLITE_TOOBIG: return error_set(error, ERROR_TOO_LARGE, "a value is larger than block_bytes_max");
+    case SQLITE_NOMEM:
+        return error_set(error, ERROR_TOO_LARGE, "the SELECT needs too much memory: let it read fewer large values");
+    case SQLITE_INTERRUPT:
+        return error_set(error, ERROR_TIMEOUT,
+                         "the SELECT ran until its time limit: let it read less, or add an index");
+    case SQLITE_CORRUPT:
+    case SQLITE_NOTADB: return error_set(error, ERROR_CORRUPT, "%s", text);
+    default: return error_set(error, ERROR_UNAVAILABLE, "this node cannot read its tables now (%s): try again", text);
+    }
+}
+
+/* The caller finalizes *statement, also after an error. */
+static enum error_code prepare(struct tables_reader *reader, struct slice sql, size_t bytes_max,
+                               sqlite3_stmt **statement, struct error *error)
+{
+    const char *text = (const char *)sql.data, *rest = NULL;
+    sqlite3_stmt *second = NULL;
+    reader->spare_bytes = MEMORY_BYTES + MEMORY_VALUES * (int64_t)bytes_max;
+    reader->denied = NULL;
+    if (sql.size == 0 || memchr(text, 0, sql.size) != NULL || !utf8_valid(sql))
+        return error_set(error, ERROR_COMMAND_FAILED, "the statement is empty, or is not text");
+    /* SQLite would create an empty WAL, and so hide the loss from the writer. */
+    if (reader->path != NULL && (access(reader->path, F_OK) || access(sqlite3_filename_wal(reader->path), F_OK)) &&
+        errno == ENOENT)
+        return error_set(error, ERROR_CORRUPT, "%s, or its WAL, was deleted or moved", reader->path);
+    int status = reader->db == NULL ? open_connection(reader) : SQLITE_OK;
+    if (status == SQLITE_OK && !reader->is_restricted) status = restrict_connection(reader);
+    if (status != SQLITE_OK) return fail(reader, status, error);
+    sqlite3_limit(reader->db, SQLITE_LIMIT_LENGTH, (int)bytes_max);
+    status = compile(reader, text, sql.size, statement, &rest);
+    if (status != SQLITE_OK) return fail(reader, status, error);
+    if (*statement == NULL || !sqlite3_stmt_readonly(*statement) || sqlite3_column_count(*statement) == 0)
+        return error_set(error, ERROR_COMMAND_FAILED, ONLY_SELECT); /* VACUUM does not ask the authorizer */
+    status = compile(reader, rest, (size_t)(text + sql.size - rest), &second, NULL);
+    sqlite3_finalize(second);
+    if (status == SQLITE_INTERRUPT) return fail(reader, status, error);
+    if (status == SQLITE_OK && second == NULL) return ERROR_OK;
+    return error_set(error, ERROR_COMMAND_FAILED, "give one statement at a time");
+}
+
+/* Returns the set of the tables whose names are words of the statement. The authorizer cannot collect them, because it
+ * is not asked about a table that is read only for USING or NATURAL JOIN. */
+static uint64_t named_tables(sqlite3 *db, struct slice sql)
+{
+    uint64_t set = 0;
+    char word[ROWS_NAME_MAX];
+    for (size_t at = 0; at < sql.size; at++) {
+        size_t size = 0;
+        for (; at < sql.size && (isalnum(sql.data[at]) || sql.data[at] == '_'); at++) {
+            if (size < sizeof word - 1) word[size++] = (char)tolower(sql.data[at]);
+        }
+        word[size] = 0;
+        if (size > 0 &&
+            sqlite3_table_column_metadata(db, NULL, word, NULL, NULL, NULL, NULL, NULL, NULL) != SQLITE_ERROR)
+            set |= tables_bit(slice_text(word));
+    }
+    return set;
+}
+
+/* Finds the value of a parameter. An empty value means NULL. */
+static enum error_code find_argument(struct slice select, const char *name, int number, struct slice *value,
+                                     struct error *error)
+{
+    struct slice arguments = {0};
+    struct mp_reader list;
+    (void)mp_map_get(select, "arguments", &arguments);
+    if (name == NULL || name[0] == '?') {
+        if (mp_get_array(select, "arguments", &list) < (uint32_t)number)
+            return error_set(error, ERROR_BAD_REQUEST, "the list of arguments has no value for ?%d", number);
+        for (int i = 0; i < number; i++) mp_skip(&list, value);
+    } else if (name[0] != ':') {
+        return error_set(error, ERROR_COMMAND_FAILED, "write the parameter %s as :%s", name, name + 1);
+    } else if (strcmp(name, ":user") == 0) {
+        if (mp_map_get(arguments, "user", value))
+            return error_set(error, ERROR_BAD_REQUEST, ":user is the signed-in user's id, and cannot be an argument");
+        if (!mp_map_get(select, "user", value)) *value = (struct slice){0};
+    } else if (!mp_map_get(arguments, name + 1, value)) {
+        *value = (struct slice){0};
+        if (!mp_is_true(select, "declared"))
+            return error_set(error, ERROR_BAD_REQUEST, "the argument %s is missing", name + 1);
+    }
+    return ERROR_OK;
+}
+
+static enum error_code bind(struct tables_reader *reader, sqlite3_stmt *statement, int number, struct slice select,
+                            struct error *error)
+{
+    const char *name = sqlite3_bind_parameter_name(statement, number);
+    struct slice value;
+    if (find_argument(select, name, number, &value, error) != ERROR_OK) return error->code;
+    struct mp_reader values = mp_reader_of(value);
+    struct mp_item item = {.type = MP_NIL};
+    int status = SQLITE_OK;
+    if (value.size > 0) mp_read(&values, &item);
+    if (item.type == MP_BOOLEAN || item.type == MP_INTEGER)
+        status = sqlite3_bind_int64(statement, number, item.type == MP_BOOLEAN ? item.boolean : item.integer);
+    else if (item.type == MP_FLOAT && item.number == item.number) /* SQLite would make NULL of NaN */
+        status = sqlite3_bind_double(statement, number, item.number);
+    else if (item.type == MP_STRING) /* also of an empty string whose pointer is null */
+        status = sqlite3_bind_text(statement, number, item.string.size > 0 ? (const char *)item.string.data : "",
+                                   (int)item.string.size, SQLITE_STATIC);
+    else if (item.type != MP_NIL)
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "the value of %s must be a number, a string or a boolean: pass a list as JSON text, and "
+                         "read it with json_each",
+                         name != NULL ? name : "?");
+    return status == SQLITE_OK ? ERROR_OK : fail(reader, status, error);
+}
+
+/* ---- the result ---- */
+
+static int compare_columns(const void *one, const void *other)
+{
+    return slice_compare(*(const struct slice *)one, *(const struct slice *)other);
+}
+
+/* Call it after the first step, which prepares the statement again if the schema has changed. The columns of a map are
+ * sorted, as canonical msgpack wants. */
+static enum error_code list_columns(sqlite3_stmt *statement, bool for_map, struct column *columns, struct error *error)
+{
+    const int count = sqlite3_column_count(statement);
+    for (int i = 0; i < count; i++) {
+        const char *name = sqlite3_column_name(statement, i), *type = sqlite3_column_decltype(statement, i);
+        if (name != NULL)
+            columns[i] = (struct column){slice_text(name), i, type != NULL && strcmp(type, "BOOLEAN") == 0};
+        else
+            memory_fail(0);
+    }
+    if (for_map) qsort(columns, (size_t)count, sizeof *columns, compare_columns);
+    for (int i = 1; for_map && i < count; i++) {
+        if (!slice_equal(columns[i - 1].name, columns[i].name)) continue;
+        return error_set(error, ERROR_COMMAND_FAILED, "two columns of the result are named %s: rename one with AS",
+                         (const char *)columns[i].name.data);
+    }
+    return ERROR_OK;
+}
+
+static void write_value(sqlite3_stmt *statement, const struct column *column, struct buffer *out)
+{
+    const int at = column->number, type = sqlite3_column_type(statement, at);
+    const int64_t integer = type == SQLITE_INTEGER ? sqlite3_column_int64(statement, at) : 0;
+    if (type == SQLITE_NULL) {
+        mp_write_nil(out);
+    } else if (type == SQLITE_INTEGER && column->is_boolean && (integer == 0 || integer == 1)) {
+        mp_write_boolean(out, integer == 1);
+    } else if (type == SQLITE_INTEGER) {
+        mp_write_integer(out, integer);
+    } else if (type == SQLITE_FLOAT) {
+        mp_write_float(out, sqlite3_column_double(statement, at));
+    } else {
+        const void *bytes = sqlite3_column_blob(statement, at);
+        const size_t size = (size_t)sqlite3_column_bytes(statement, at);
+        if (bytes == NULL && size > 0) memory_fail(size);
+        mp_write_string(out, slice_of(bytes, size));
+    }
+}
+
+static void write_row(sqlite3_stmt *statement, const struct column *columns, bool as_map, size_t bytes_max,
+                      struct buffer *out)
+{
+    const int count = sqlite3_column_count(statement);
+    struct mp_map map = as_map ? mp_map_begin(out) : (struct mp_map){0};
+    if (!as_map) mp_write_array(out, (uint32_t)count);
+    for (const struct column *column = columns; column < columns + count && out->size <= bytes_max; column++) {
+        if (as_map && sqlite3_column_type(statement, column->number) == SQLITE_NULL) continue;
+        if (as_map) mp_write_string(mp_put_pair(&map), column->name);
+        write_value(statement, column, out);
+    }
+}
+
+static enum error_code write_result(struct tables_reader *reader, sqlite3_stmt *statement, bool as_maps,
+                                    size_t bytes_max, struct buffer *out, struct error *error)
+{
+    struct column columns[COLUMNS_MAX];
+    struct buffer rows = {0};
+    uint32_t count = 0;
+    int status = step(reader, statement);
+    if (status != SQLITE_ROW && status != SQLITE_DONE) return fail(reader, status, error);
+    enum error_code code = list_columns(statement, as_maps, columns, error);
+    while (code == ERROR_OK && status == SQLITE_ROW) {
+        write_row(statement, columns, as_maps, bytes_max, &rows);
+        if (++count > SELECT_ROWS_MAX || rows.size > bytes_max)
+            code = error_set(error, ERROR_TOO_LARGE,
+                             "the result has more than %d rows or %zu bytes (block_bytes_max): read it in pages, with "
+                             "WHERE and LIMIT",
+                             SELECT_ROWS_MAX, bytes_max);
+        else
+            status = step(reader, statement);
+    }
+    if (code == ERROR_OK && status != SQLITE_DONE) code = fail(reader, status, error);
+    if (code == ERROR_OK && !as_maps) {
+        struct mp_map map = mp_map_begin(out);
+        mp_write_array(mp_put(&map, "columns"), (uint32_t)sqlite3_column_count(statement));
+        for (int i = 0; i < sqlite3_column_count(statement); i++) mp_write_string(out, columns[i].name);
+        mp_put(&map, "rows");
+    }
+    if (code == ERROR_OK) {
+        mp_write_array(out, count);
+        buffer_append_slice(out, buffer_slice(&rows));
+    }
+    buffer_deinit(&rows);
+    return code;
+}
+
+void tables_reader_select(struct tables_reader *reader, struct slice select, size_t bytes_max,
+                          struct select_outcome *outcome)
+{
+    struct slice sql = {0}, name = {0};
+    struct error error;
+    sqlite3_stmt *statement = NULL;
+    *outcome = (struct select_outcome){0};
+    (void)mp_get_string(select, "sql", &sql), (void)mp_get_string(select, "name", &name);
+    enum error_code code = prepare(reader, sql, bytes_max, &statement, &error);
+    for (int i = 1; code == ERROR_OK && i <= sqlite3_bind_parameter_count(statement); i++)
+        code = bind(reader, statement, i, select, &error);
+    if (code == ERROR_OK)
+        code = write_result(reader, statement, !mp_is_true(select, "columns"), bytes_max, &outcome->body, &error);
+    if (statement != NULL) outcome->tables = named_tables(reader->db, sql);
+    sqlite3_finalize(statement);
+    outcome->code = code == ERROR_COMMAND_FAILED && name.size == 0 ? ERROR_BAD_REQUEST : code;
+    if (code == ERROR_OK) return;
+    struct error shown = error;
+    if (name.size > 0) error_set(&shown, code, "%.*s: %.400s", (int)name.size, (const char *)name.data, error.text);
+    reply_write_error(&outcome->body, outcome->code, shown.text);
+}
+
+static int end_now(void *context)
+{
+    (void)context;
+    return 1;
+}
+
+void tables_select_on(sqlite3 *db, struct slice select, size_t bytes_max, struct select_outcome *outcome)
+{
+    const int length_max = sqlite3_limit(db, SQLITE_LIMIT_LENGTH, -1);
+    sqlite3_progress_handler(db, SIMULATED_STEPS_MAX, end_now, NULL);
+    tables_reader_select(&(struct tables_reader){.db = db}, select, bytes_max, outcome);
+    sqlite3_progress_handler(db, 0, NULL, NULL);
+    sqlite3_set_authorizer(db, NULL, NULL);
+    sqlite3_limit(db, SQLITE_LIMIT_LENGTH, length_max);
+}
+
+static enum error_code write_plan(struct tables_reader *reader, sqlite3_stmt *statement, struct buffer *out,
+                                  struct error *error)
+{
+    sqlite3_stmt *plan = NULL;
+    struct buffer sql = {0};
+    buffer_append_format(&sql, "EXPLAIN QUERY PLAN %s", sqlite3_sql(statement));
+    enum error_code code = prepare(reader, buffer_slice(&sql), INT32_MAX, &plan, error);
+    if (code == ERROR_OK) code = write_result(reader, plan, true, INT32_MAX, out, error);
+    sqlite3_finalize(plan);
+    buffer_deinit(&sql);
+    return code;
+}
+
+enum error_code tables_check_select(struct slice schema, struct slice sql, struct buffer *out, struct error *error)
+{
+    struct tables_reader reader = {0};
+    struct column columns[COLUMNS_MAX];
+    sqlite3_stmt *statement = NULL;
+    int status = sqlite3_open(":memory:", &reader.db);
+    if (status == SQLITE_OK) status = store_tables_migrate(reader.db, (struct slice){0}, schema);
+    enum error_code code =
+        status == SQLITE_OK ? prepare(&reader, sql, INT32_MAX, &statement, error) : fail(&reader, status, error);
+    if (code == ERROR_OK) code = list_columns(statement, true, columns, error);
+    if (code == ERROR_OK) code = write_plan(&reader, statement, out, error);
+    sqlite3_finalize(statement);
+    sqlite3_close(reader.db);
+    return code;
+}
