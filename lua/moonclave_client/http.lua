@@ -1,0 +1,97 @@
+-- One HTTP/1.1 request and its response, on a connection of a host (README.md). A connection is used again only
+-- after a complete response. After a timeout, the next request would otherwise get the late answer to this one.
+local M = {}
+
+local LINE_BYTES_MAX = 65536
+
+-- Reads from a connection until a deadline. Its methods raise { why } if the bytes do not come.
+local reader = {}
+reader.__index = reader
+
+local function fail(why) error({ why }) end
+
+function reader:receive()
+  local bytes, why = self.connection:receive(self.deadline)
+  return bytes or fail(why)
+end
+
+function reader:line()
+  while true do
+    local stop = self.rest:find("\r\n", 1, true)
+    if stop then
+      local line = self.rest:sub(1, stop - 1)
+      self.rest = self.rest:sub(stop + 2)
+      return line
+    end
+    if #self.rest > LINE_BYTES_MAX then fail "the answer is not HTTP" end
+    self.rest = self.rest .. self:receive()
+  end
+end
+
+function reader:bytes(size)
+  local pieces, last = {}, self.rest
+  while #last < size do
+    pieces[#pieces + 1], size = last, size - #last
+    last = self:receive()
+  end
+  pieces[#pieces + 1], self.rest = last:sub(1, size), last:sub(size + 1)
+  return table.concat(pieces)
+end
+
+function reader:headers()
+  local headers = {}
+  while true do
+    local name, value = self:line():lower():match "^([^:]*):%s*(.-)%s*$"
+    if not name then return headers end
+    headers[name] = value
+  end
+end
+
+-- A node always sends a length, but a proxy may send chunks instead.
+function reader:chunks()
+  local chunks = {}
+  while true do
+    local size = tonumber(self:line():match "^%x+" or fail "the answer is not HTTP", 16)
+    if size == 0 then break end
+    chunks[#chunks + 1] = self:bytes(size)
+    self:line()
+  end
+  self:headers()
+  return table.concat(chunks)
+end
+
+-- Returns the status, the body, and whether the connection can be used again.
+function reader:response()
+  local minor, status = self:line():match "^HTTP/1%.([01]) (%d%d%d)"
+  if not status then fail "the answer is not HTTP" end
+  local headers = self:headers()
+  if status < "200" then return self:response() end
+  local length = (headers["content-length"] or ""):match "^%d+$"
+  local body = headers["transfer-encoding"] == "chunked" and self:chunks() or length and self:bytes(tonumber(length))
+    or fail("the answer has the status " .. status .. ", and no length")
+  return tonumber(status), body, minor == "1" and headers.connection ~= "close" and self.rest == ""
+end
+
+---Sends a POST request to a node, and reads the response.
+---@param connect fun(node: table, deadline: number): table?, string?  returns an idle connection, or a new one
+---@param node table        as README.md describes
+---@param request { path: string, headers: string, body: string }  `headers`: lines that end with CR LF
+---@param deadline number   by the host's `now`
+---@return integer? status
+---@return string body      without a status: the reason
+---@return boolean? sent    without a status: whether the node may have the request
+function M.post(connect, node, request, deadline)
+  local connection, why = connect(node, deadline)
+  if not connection then return nil, why, false end
+  local sent, problem = connection:send(("POST %s%s HTTP/1.1\r\nhost: %s\r\ncontent-length: %d\r\n%s\r\n")
+    :format(node.prefix, request.path, node.authority, #request.body, request.headers) .. request.body, deadline)
+  -- A node may refuse a large request before its end, so an answer is possible even if sending has failed.
+  local fine, status, body, reusable = pcall(reader.response,
+    setmetatable({ connection = connection, deadline = deadline, rest = "" }, reader))
+  if sent and fine and reusable then connection:keep() else connection:close() end
+  if fine then return status, body end
+  if type(status) ~= "table" then error(status, 0) end
+  return nil, problem or status[1], true
+end
+
+return M

@@ -1,0 +1,127 @@
+-- The host for an ordinary Lua program: LuaSocket, and LuaSec for https. Calls block. The sockets themselves do not,
+-- because a blocking one would wait until it has as many bytes as were asked for.
+local http = require "moonclave_client.http"
+local pool = require "moonclave_client.pool"
+local socket = require "socket"
+
+local M = { now = socket.gettime, sleep = socket.sleep }
+
+local PIECE_BYTES = 65536
+local SYSTEM_CERTIFICATES = "/etc/ssl/certs"
+local ALTERNATIVE_NAMES = "2.5.29.17" -- the extension of a certificate that lists its hosts (RFC 5280, 4.2.1.6)
+
+local connection = { keep = pool.keep }
+connection.__index = connection
+
+-- Waits until the socket is ready for what an operation has lacked: `why` is its error, and `usual` what "timeout"
+-- means for it. Fails if the error is final, or the deadline has passed.
+function connection:wait(why, usual, deadline)
+  if why == "timeout" then why = usual end
+  if why ~= "wantread" and why ~= "wantwrite" then return nil, why end
+  local sockets = { [why] = { self.socket } }
+  local _, _, problem = socket.select(sockets.wantread, sockets.wantwrite, math.max(deadline - M.now(), 0))
+  return not problem, problem
+end
+
+function connection:send(bytes, deadline)
+  local sent = 0
+  while true do
+    local all, why, last = self.socket:send(bytes, sent + 1)
+    if all then return true end
+    sent, all, why = last, self:wait(why, "wantwrite", deadline)
+    if not all then return nil, why end
+  end
+end
+
+function connection:receive(deadline)
+  while M.now() < deadline do
+    local bytes, why, part = self.socket:receive(PIECE_BYTES)
+    if bytes or part ~= "" then return bytes or part end
+    bytes, why = self:wait(why, "wantread", deadline)
+    if not bytes then return nil, why end
+  end
+  return nil, "timeout"
+end
+
+function connection:is_quiet()
+  local _, why = self.socket:receive(1)
+  return why == "timeout" or why == "wantread"
+end
+
+function connection:close() self.socket:close() end
+
+-- ---- TLS ----
+
+function M.tls_problem(node)
+  local found, ssl = pcall(require, "ssl")
+  if not found then return "https needs LuaSec: install the rock luasec, or the package lua-sec" end
+  local why
+  node.context, why = ssl.newcontext { mode = "client", protocol = "any", verify = "peer",
+    options = { "all", "no_sslv3", "no_tlsv1", "no_tlsv1_1" }, cafile = node.ca_file,
+    capath = not node.ca_file and SYSTEM_CERTIFICATES or nil }
+  return not node.context and ("%s: %s"):format(node.ca_file or SYSTEM_CERTIFICATES, why)
+end
+
+local function is_numeric(name) return name:find "^[%d.]+$" or name:find ":" end
+
+-- LuaSec verifies who has signed a certificate, but not whose it is. A wildcard stands for one label (RFC 9525, 6.3).
+local function is_for(certificate, name)
+  local names = certificate:extensions()[ALTERNATIVE_NAMES] or {}
+  local wildcard = not is_numeric(name) and name:gsub("^[^.]+", "*")
+  for _, listed in ipairs(names[wildcard and "dNSName" or "iPAddress"] or {}) do
+    if listed:lower() == name or listed:lower() == wildcard then return true end
+  end
+  return false
+end
+
+function connection:start_tls(deadline)
+  local secure, why = require "ssl".wrap(self.socket, self.node.context)
+  if not secure then return nil, why end
+  self.socket = secure
+  secure:settimeout(0)
+  if not is_numeric(self.node.name) then secure:sni(self.node.name) end
+  while true do
+    local done, problem = secure:dohandshake()
+    if done then break end
+    done, problem = self:wait(problem, "wantread", deadline)
+    if not done then return nil, problem end
+  end
+  if is_for(secure:getpeercertificate(), self.node.name:lower()) then return true end
+  return nil, "its certificate is not for " .. self.node.name
+end
+
+-- ---- connecting ----
+
+function connection:open(address, deadline)
+  local fine, why = self.socket:connect(address, self.node.port)
+  if why == "timeout" then
+    fine, why = self:wait(why, "wantwrite", deadline)
+    if fine then fine, why = self.socket:connect(address, self.node.port) end -- this tells how the first has ended
+  end
+  if not fine and why ~= "already connected" then return nil, why end
+  self.socket:setoption("tcp-nodelay", true)
+  if self.node.tls then return self:start_tls(deadline) end
+  return true
+end
+
+-- The system's resolver has no deadline. Each address of the name gets its share of the time.
+local function connect(node, deadline)
+  local idle = pool.take(node)
+  if idle then return idle end
+  local addresses, why = socket.dns.getaddrinfo(node.name)
+  for i, address in ipairs(addresses or {}) do
+    local tcp, fine
+    tcp, why = socket.tcp()
+    if not tcp then break end
+    tcp:settimeout(0)
+    local self = setmetatable({ socket = tcp, node = node }, connection)
+    fine, why = self:open(address.addr, M.now() + (deadline - M.now()) / (#addresses - i + 1))
+    if fine then return self end
+    self:close()
+  end
+  return nil, why
+end
+
+function M.post(node, request, deadline) return http.post(connect, node, request, deadline) end
+
+return M

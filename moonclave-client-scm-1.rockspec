@@ -1,0 +1,37 @@
+rockspec_format = "3.0"
+package = "moonclave-client"
+version = "scm-1"
+-- The checkout that this file lies in; a release has an archive instead (scripts/package/release).
+source = {
+  url = "git+file://.",
+}
+description = {
+  summary = "A client for Moonclave in plain Lua, also for nginx and Neovim",
+  detailed = [[
+Sends commands, queries and live queries to a Moonclave cluster, with failover and safe retries. Calls yield inside
+nginx's Lua module, Neovim and Tarantool. Elsewhere they use LuaSocket, and https also needs the rock luasec.]],
+  license = "MIT",
+  labels = { "raft", "distributed", "openresty", "neovim" },
+}
+dependencies = {
+  "lua >= 5.1, < 5.6",
+  "luasocket >= 3.0",
+}
+-- The type "builtin" would install all of the folder lua, and so the files of the rock moonclave.
+build = {
+  type = "none",
+  install = {
+    lua = {
+      moonclave_client = "lua/moonclave_client/init.lua",
+      ["moonclave_client.http"] = "lua/moonclave_client/http.lua",
+      ["moonclave_client.json"] = "lua/moonclave_client/json.lua",
+      ["moonclave_client.luasocket"] = "lua/moonclave_client/luasocket.lua",
+      ["moonclave_client.neovim"] = "lua/moonclave_client/neovim.lua",
+      ["moonclave_client.nginx"] = "lua/moonclave_client/nginx.lua",
+      ["moonclave_client.pool"] = "lua/moonclave_client/pool.lua",
+      ["moonclave_client.retry"] = "lua/moonclave_client/retry.lua",
+      ["moonclave_client.tarantool"] = "lua/moonclave_client/tarantool.lua",
+    },
+  },
+  copy_directories = {},
+}
