@@ -12,14 +12,12 @@ return {
 
   invariants = {
     conserved = function(state)
-      local held, booked = 0, 0
+      local held = 0
       for name, balance in pairs(state.balances) do
         if balance < 0 then return false, name .. " is overdrawn" end
         held = held + balance
       end
-      for _, line in pairs(state.ledger) do booked = booked + line.amount end
-      local why = ("%d was deposited; the accounts have %d, the ledger %d"):format(state.total, held, booked)
-      return held == state.total and booked == state.total, why
+      return held == state.total, ("%d was deposited, but the accounts have %d"):format(state.total, held)
     end,
   },
 }

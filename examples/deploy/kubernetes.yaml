@@ -1,4 +1,5 @@
-# Three nodes in any namespace. They know each other by name, so all pods may be replaced at once.
+# Three nodes or more, in any namespace. They know each other by name, so all pods may be replaced at once.
+# The members follow `replicas`, from three upwards. A pod that has lost its volume joins again by itself.
 # Set `image`, and create the secret first: `moonclave help install` has the commands.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -7,7 +8,7 @@ spec:
   serviceName: moonclave-nodes
   replicas: 3
   podManagementPolicy: Parallel # no pod is ready until a majority runs
-  minReadySeconds: 10
+  minReadySeconds: 30 # a rollout goes on when DNS caches have forgotten the address of the last pod
   selector:
     matchLabels: { app: moonclave }
   template:
@@ -16,6 +17,9 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
+      # A pod that the majority needs stays Terminating and keeps voting, so a rollout waits while another pod is down.
+      terminationGracePeriodSeconds: 86400
+      shareProcessNamespace: true # as process 1, a node would miss a SIGTERM that comes while it starts
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -38,20 +42,30 @@ spec:
             - start
             - --id=$(POD)
             - --addr=0.0.0.0:5001
-            - --advertise=$(POD).moonclave-nodes:5001
+            - --advertise=$(POD).$(DOMAIN):5001
             - --http-port=9091
             - --data=/data/node
-            - "--peers=moonclave-0=moonclave-0.moonclave-nodes:5001,\
-              moonclave-1=moonclave-1.moonclave-nodes:5001,\
-              moonclave-2=moonclave-2.moonclave-nodes:5001"
+            - "--peers=moonclave-0=moonclave-0.$(DOMAIN):5001,\
+              moonclave-1=moonclave-1.$(DOMAIN):5001,\
+              moonclave-2=moonclave-2.$(DOMAIN):5001"
+            - --auto-join
+            # If the first three pods all lose their volumes, these pods keep them from starting a second cluster.
+            - --join=moonclave-3.$(DOMAIN):5001,moonclave-4.$(DOMAIN):5001
+            - --policy=statefulset
+            - --policy-interval-ms=250 # pods that are scaled away give up their votes one by one, within the delay
+            - --policy-stable-ms=3s
+            - --policy-dead-ms=30s # then a pod that was scaled away is removed
+            - --stop-delay-ms=5s # the Service needs a moment to send new connections elsewhere
           env:
             - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: MOONCLAVE_SECRET_FILE, value: /secret/cluster.secret }
+            - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+            - { name: DOMAIN, value: moonclave-nodes.$(NAMESPACE).svc.cluster.local }
           ports:
             - { name: rpc, containerPort: 5001 }
             - { name: http, containerPort: 9091 }
           readinessProbe:
-            httpGet: { path: /readyz, port: http }
+            httpGet: { path: /readyz/voter, port: http }
             periodSeconds: 2
           resources:
             requests: { cpu: 250m, memory: 1Gi }
@@ -83,7 +97,7 @@ spec:
   selector: { app: moonclave }
   ports: [{ name: rpc, port: 5001 }]
 ---
-# For clients: any node that is ready.
+# For clients: any voter that is ready.
 apiVersion: v1
 kind: Service
 metadata: { name: moonclave }

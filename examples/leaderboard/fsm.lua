@@ -3,11 +3,15 @@ local fsm = { version = 1, commands = {}, queries = {} }
 
 function fsm.init() return { scores = {}, order = {} } end
 
+local PLAYER = { type = "string", required = true }
 fsm.arguments = {
-  score = { player = "string", points = "integer" },
-  remove = { player = "string" },
-  player = { player = "string" },
-  top = { n = "integer", from = "integer" },
+  score = { player = PLAYER, points = { type = "integer", default = 1, min = -1000000, max = 1000000 } },
+  remove = { player = PLAYER },
+  player = { player = PLAYER },
+  top = {
+    n = { type = "integer", default = 10, min = 0, max = 1000 },
+    from = { type = "integer", default = 1, min = 1 },
+  },
 }
 
 local function index_key(state, player) return key(-state.scores[player], player) end
@@ -20,8 +24,8 @@ end
 
 -- `n` players, beginning at the rank `from`.
 function fsm.queries.top(state, query)
-  local list, from = {}, math.max(query.from or 1, 1)
-  for position = from, math.min(from + math.min(query.n or 10, 1000) - 1, count(state.order)) do
+  local list = {}
+  for position = query.from, math.min(query.from + query.n - 1, count(state.order)) do
     local _, player = at(state.order, position)
     list[#list + 1] = { rank = position, player = player, score = state.scores[player] }
   end
@@ -39,10 +43,7 @@ end
 
 -- Adds points, which may be negative. Returns the new rank and score.
 function fsm.commands.score(state, command)
-  local player, points = command.player, command.points or 1
-  if not player or points < -1000000 or points > 1000000 then
-    return nil, { code = "bad_request", message = "give a player, and at most a million points" }
-  end
+  local player, points = command.player, command.points
   state.scores[player] = (fsm.commands.remove(state, command) or 0) + points
   state.order[index_key(state, player)] = player
   return fsm.queries.player(state, command)

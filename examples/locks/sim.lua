@@ -1,5 +1,4 @@
 -- For `moonclave sim examples/locks`: leases never overlap, tokens grow, and a lease that has ended is not held.
-local function claim(random) return { name = random:choice { "a", "b" }, owner = random:choice { "ann", "bob" } } end
 
 -- The model of one lock is the last lease that a client got. `over`: the lock has since been released.
 local function follows(last, lease)
@@ -26,20 +25,11 @@ function step.holder(last, operation)
 end
 
 return {
-  commands = {
-    acquire = function(random)
-      local arguments = claim(random)
-      arguments.ttl_ms = random(300)
-      return arguments
-    end,
-    release = claim,
-  },
-  queries = { holder = function(random) return { name = claim(random).name } end },
-  weights = { acquire = 4, holder = 4, release = 1 },
+  modules = { locks = true }, -- Clients send the requests that the module defines.
   settings = { clients = 4 },
   model = {
     init = function() return { token = 0, ends = 0 } end,
     partition = function(operation) return operation.arguments.name end,
-    step = function(last, operation) return step[operation.name](last, operation) end,
+    step = function(last, operation) return step[operation.name:match "%.(.*)"](last, operation) end,
   },
 }

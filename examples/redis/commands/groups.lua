@@ -283,6 +283,13 @@ XINFO.GROUPS = { 3, function(state, args, _, database)
   return list
 end }
 
+-- Redis lacks this subcommand. It counts the entries that were given back, for `moonclave export`.
+XINFO.RETURNED = { 4, function(state, args, _, database)
+  local value, waiting = stream_for_xinfo(state, database, args[2]), 0
+  for id in pairs(named_group(value, args).returned or {}) do waiting = waiting + (value.stream[id] and 1 or 0) end
+  return waiting
+end }
+
 XINFO.STREAM = { -3, function(state, args, _, database)
   local value = stream_for_xinfo(state, database, args[2])
   local entries, words = value.stream, table.concat(args, " ", 3, math.min(#args, 4)):upper()

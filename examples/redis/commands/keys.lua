@@ -95,6 +95,19 @@ local function rename(state, args, database, replaces)
   return transfer(state, database, args[1], database, args[2])
 end
 
+local TABLE_BYTES, ITEM_BYTES = 224, 72 -- about what state_bytes counts for a table, and for each of its keys
+local SAMPLES, WHOLE = 5, 16 -- of a table with more than WHOLE keys, only some items are measured
+
+-- Estimates the memory of a value from so many items of each of its tables; 0 means all.
+local function bytes_of(value, samples)
+  if type(value) ~= "table" then return type(value) == "string" and #value or 0 end
+  local size, bytes, measured = count(value), 0, 0
+  for name, item in range(value, { limit = size > WHOLE and samples > 0 and samples or nil }) do
+    bytes, measured = bytes + ITEM_BYTES + bytes_of(name, samples) + bytes_of(item, samples), measured + 1
+  end
+  return TABLE_BYTES + bytes * size // math.max(measured, 1)
+end
+
 -- ---- the commands ----
 
 command("COPY", -3, function(state, args, _, database)
@@ -138,6 +151,16 @@ query("KEYS", 2, function(state, args, _, database)
   end
   return names
 end)
+
+query("MEMORY", -2, registry.subcommands("MEMORY", { USAGE = { -3, function(state, args, _, database)
+  local samples = SAMPLES
+  for i = 3, #args, 2 do
+    samples = args[i]:upper() == "SAMPLES" and parse.integer(args[i + 1] or parse.syntax()) or parse.syntax()
+    if samples < 0 then parse.syntax() end
+  end
+  local value = keys_of(state, database)[args[2]]
+  return value and ITEM_BYTES + #args[2] + bytes_of(value, samples)
+end } }))
 
 command("MOVE", 3, function(state, args, _, database)
   local name, target = args[1], check_database(int32(args[2]))

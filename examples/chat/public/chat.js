@@ -1,0 +1,117 @@
+// The page. The client retries commands and moves live queries to another node, so no code here handles a failover.
+import { connect } from "/v1/client.js"
+import { config, signOut, token } from "./login.js"
+
+const $ = selector => document.querySelector(selector)
+const report = error => { $("#error").textContent = error.message }
+
+function element(tag, properties, ...children) {
+  const made = Object.assign(document.createElement(tag), properties)
+  made.append(...children)
+  return made
+}
+
+const PAGE = 100 // the LIMIT of the query `messages`
+let room, stops = []
+const unsent = [] // messages that the cluster has not confirmed yet
+
+// The token has expired. The room and the user's words are kept until that user has signed in again.
+function signInAgain() {
+  const draft = [...unsent, $("#say input").value].join(" ").trim()
+  sessionStorage["resume " + $("#me").textContent] = JSON.stringify({ room, draft })
+  signOut()
+  return new Promise(() => {}) // the page is being reloaded
+}
+
+function resume(name) {
+  const kept = JSON.parse(sessionStorage["resume " + name] ?? "null")
+  delete sessionStorage["resume " + name]
+  $("#me").textContent = name
+  if (!kept) return
+  enter(kept.room)
+  $("#say input").value = kept.draft
+}
+
+const home = new URL(import.meta.url).origin
+const app = connect({
+  addresses: [home, ...config.nodes.filter(node => node !== home)],
+  token: ({ refused }) => refused ? signInAgain() : token,
+  onStatus: connected => { $("#status").textContent = connected ? "" : "Connecting…" },
+})
+
+function messageItem({ number, author, text, time }) {
+  const when = new Date(time).toLocaleString([], { dateStyle: "short", timeStyle: "short" })
+  return element("li", { value: number }, element("b", {}, author), element("small", {}, when), element("p", {}, text))
+}
+
+// Adds the messages that the list lacks. `messages` is a result of the query, which has the newest first.
+function showMessages(messages) {
+  const list = $("#messages"), atEnd = list.scrollHeight - list.scrollTop - list.clientHeight < 40
+  if (messages.at(-1)?.number > list.lastChild?.value + 1) list.replaceChildren() // the page has missed too many
+  const first = list.firstChild?.value ?? 0, last = list.lastChild?.value ?? 0
+  list.prepend(...messages.filter(({ number }) => number < first).reverse().map(messageItem))
+  list.append(...messages.filter(({ number }) => number > last).reverse().map(messageItem))
+  $("#earlier").hidden = !(list.firstChild?.value > 1 && messages.length === PAGE)
+  if (atEnd) list.scrollTop = list.scrollHeight
+}
+
+async function showEarlier() {
+  const asked = room, messages = await app.query("messages", { room, before: $("#messages").firstChild.value })
+  if (room === asked) showMessages(messages)
+}
+
+function showMembers(members) {
+  $("#members").replaceChildren(...Object.entries(members).map(([name, online]) => {
+    const state = online ? "online" : "away"
+    return element("li", {}, name, " ", element("small", { className: state }, state))
+  }))
+}
+
+// Shows the room with this id, or none.
+function enter(id) {
+  room = id
+  stops.forEach(stop => stop())
+  for (const list of ["#messages", "#members"]) $(list).replaceChildren()
+  for (const part of document.querySelectorAll(".room")) part.hidden = !id
+  $("#earlier").hidden = true
+  for (const button of $("#rooms").children) button.ariaCurrent = button.value == id
+  const failed = error => error.code === "no_room" ? enter() : report(error)
+  const views = id ? { messages: showMessages, members: showMembers } : {}
+  stops = Object.entries(views).map(([query, show]) => app.live(query, { room }, show, failed))
+}
+
+function showRooms(rooms) {
+  $("#rooms").replaceChildren(...Object.entries(rooms).map(([id, title]) =>
+    element("button", { value: id, ariaCurrent: id == room, onclick: () => enter(Number(id)) }, title)))
+}
+
+// Commands are sent one after another, so that messages keep their order.
+let queue = Promise.resolve()
+const send = (name, args) => queue = queue.catch(() => {}).then(() => app.command(name, args))
+
+function onSubmit(selector, action) {
+  $(selector).onsubmit = event => {
+    event.preventDefault()
+    const input = event.target.elements[0], text = input.value
+    input.value = $("#error").textContent = ""
+    action(text).catch(error => {
+      report({ message: `“${text}” ${error.maybeDone ? "may not have been" : "was not"} sent: ${error.message}` })
+    })
+  }
+}
+
+onSubmit("#create", title => send("create", { title }).then(enter))
+onSubmit("#invite", name => send("invite", { room, name }))
+onSubmit("#say", text => {
+  unsent.push(text)
+  return send("say", { room, text }).finally(() => unsent.shift())
+})
+$("#leave").onclick = () => send("leave", { room }).catch(report)
+$("#earlier").onclick = () => showEarlier().catch(report)
+$("#sign-out").onclick = signOut
+
+const here = () => app.command("here").then(resume, report)
+here()
+setInterval(here, 30_000)
+app.live("rooms", {}, showRooms, report)
+$("main").hidden = $("#sign-out").hidden = false

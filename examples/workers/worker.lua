@@ -1,0 +1,55 @@
+-- A worker for the calls of examples/orders, with LuaSocket and the rock moonclave-client: lua worker.lua URL ...
+local http = require "socket.http"
+local json = require "moonclave_client.json"
+local ltn12 = require "ltn12"
+local moonclave = require "moonclave_client"
+local socket = require "socket"
+
+local PAY = os.getenv "PAY_URL" or "http://127.0.0.1:8000"
+local PATHS, ACTIONS = { charge = "/charges", refund = "/refunds" }, { "charge", "refund" }
+local client = moonclave.new { addresses = #arg > 0 and { table.unpack(arg) } or { "http://127.0.0.1:9091" } }
+http.TIMEOUT = 2 -- the calls of a batch run one after another, and all must fit into the lease
+
+-- Returns "result" or "error", and its value. A call may be repeated, so the payment service gets its key.
+local function pay(call)
+  local body, pieces = json.encode(call.input, "the input"), {}
+  local _, status = assert(http.request { method = "POST", url = PAY .. PATHS[call.action],
+    headers = { ["content-type"] = "application/json", ["content-length"] = #body, ["idempotency-key"] = call.key },
+    source = ltn12.source.string(body), sink = ltn12.sink.table(pieces) })
+  if status < 300 then return "result", json.decode(table.concat(pieces)) end
+  assert(status < 500 and status ~= 408 and status ~= 429, "the payment service answered " .. status)
+  return "error", { code = "payment_refused", status = status }
+end
+
+local function perform(call)
+  local fine, field, value = pcall(pay, call)
+  if not fine then field, value = "failure", tostring(field) end
+  return { key = call.key, attempt = call.attempt, [field] = value }
+end
+
+-- The client tries the nodes in turn for some seconds. An answer that is sent twice counts once.
+local function exchange(answers)
+  local arguments = { answers = answers, actions = ACTIONS, take = 4, lease_ms = 10000 }
+  while true do
+    local work, err = client:propose("flows.work", arguments)
+    if work then return work end
+    if err.code == "command_failed" then arguments.careful = true end
+    io.stderr:write(tostring(err), "\n")
+    socket.sleep(0.2)
+  end
+end
+
+local function wait_for_calls()
+  for ready in client:live("flows.ready", { actions = ACTIONS }) do
+    if ready then return end
+  end
+end
+
+local answers = {}
+while true do
+  local work = exchange(answers)
+  for _, rejected in ipairs(work.rejected) do io.stderr:write(rejected.key, ": ", rejected.message, "\n") end
+  answers = {}
+  for i, call in ipairs(work.calls) do answers[i] = perform(call) end
+  if #answers == 0 and not pcall(wait_for_calls) then socket.sleep(0.2) end -- it raises if no node answers for long
+end
