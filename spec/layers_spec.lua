@@ -22,13 +22,13 @@ local MAY_INCLUDE = {
   store = { "base", table.unpack(RAFT_TYPES) },
   net = { "secure", "base" },
   secure = { "base" },
-  script = { "state", "base", "secure/sha1.h" },
+  script = { "state", "base", "secure/digests.h", "secure/crypto.h", "secure/base64.h", "protocol/http/json.h" },
   host = { "raft", "state", "base" },
   sim = { "host", "store", "script", "raft", "state", "base" },
   server = BELOW,
   worker = { "server/operations.h", table.unpack(SERVER_AND_BELOW) },
   node = { "worker/pool.h", table.unpack(SERVER_AND_BELOW) },
-  bindings = { "sim", table.unpack(BELOW) },
+  bindings = { "sim", "server/operations.h", "worker/protocol.h", table.unpack(SERVER_AND_BELOW) },
   cli = { "node", "worker/pool.h", "bindings", "sim", table.unpack(BELOW) },
   ["main.c"] = { "cli", "base" },
   native = { "bindings", "sim",
@@ -52,7 +52,8 @@ local LIBRARIES = {
   ["mpfr.h"] = { "script/sandbox/math.c" },
   ["curl/curl.h"] = { "worker/http_client.c" },
   ["zlib.h"] = { "protocol/http/parser.c" },
-  ["http_parser.h"] = { "protocol/http/parser.c", "protocol/http/response.c" },
+  ["http_parser.h"] = { "protocol/http/parser.c" },
+  ["llhttp.h"] = { "protocol/http/parser.c" },
 }
 local LIBRARY_FOLDERS = {
   ["openssl/"] = { "secure/" }, ["msgpack/"] = { "base/msgpack/write.c" },
@@ -68,7 +69,7 @@ end
 local PURE = { raft = true, state = true, protocol = true, host = true }
 -- The other folders may also include these headers.
 local SYSTEM = {}
-for name in ("arpa/inet dirent dlfcn fcntl fnmatch getopt glob grp libgen link locale malloc netdb netinet/in " ..
+for name in ("arpa/inet dirent dlfcn fcntl fnmatch ftw getopt glob grp libgen link locale malloc netdb netinet/in " ..
   "poll pthread pwd setjmp signal spawn stdatomic sys/epoll sys/file sys/ioctl sys/mman sys/prctl sys/queue " ..
   "sys/random sys/vfs netinet/tcp sched sys/platform/x86 " ..
   "sys/resource sys/socket sys/stat sys/statvfs sys/time sys/types sys/uio sys/un sys/utsname sys/wait termios " ..

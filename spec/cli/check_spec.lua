@@ -40,6 +40,38 @@ describe("moonclave check", function()
     assert.equal(1, #select(2, check({ ["fsm.lua"] = app:format "moonclave.object {}" }, "--entries 20")))
   end)
 
+  it("refuses a SELECT that is not valid, and notes one that scans a whole table", function()
+    local ARGUMENTS = '{ q = { index = "integer", number = "integer", at = "integer", keys = "string" } }'
+    local function findings(statement, arguments)
+      local code, lines = check { ["fsm.lua"] = ([=[return { commands = {}, arguments = %s, sql = { queries = {
+        q = [[%s]] },
+        tables = { t = { columns = { k = "string", v = "integer", at = "integer" }, key = { "k" },
+          indexes = { { "at" } } } } } }]=]):format(arguments, statement) }
+      return code, #lines > 1 and lines[1] or nil
+    end
+    for statement, text in pairs {
+      ["SELEKT 1"] = 'near "SELEKT": syntax error', ["SELECT nope FROM t"] = "no such column: nope",
+      ['SELECT "nope" FROM t'] = "no such column: ", ["DELETE FROM t"] = "only SELECT is allowed",
+      ["SELECT 1; SELECT 2"] = "give one statement", ["SELECT k, k FROM t"] = "two columns of the result are named k",
+    } do
+      local code, line = findings(statement)
+      assert.equal(1, code, statement)
+      assert.matches("app/fsm.lua:2: sql.queries.q: " .. text, line, 1, true)
+    end
+    for _, statement in ipairs { "SELECT k FROM t WHERE v = :v ORDER BY k LIMIT 1", "SELECT count(*) FROM t",
+      "SELECT k FROM t ORDER BY v LIMIT 1" } do
+      local code, line = findings(statement)
+      assert.equal(0, code)
+      assert.matches("note: sql.queries.q: it reads all of t,", line, 1, true)
+    end
+    for _, statement in ipairs { "SELECT v FROM t WHERE k = :user", "SELECT v FROM t ORDER BY at DESC LIMIT 5",
+      "SELECT v FROM t WHERE (_index, _number) > (:index, :number) ORDER BY _index, _number LIMIT 9", "SELECT 1",
+      "SELECT * FROM (SELECT v FROM t WHERE at < :at ORDER BY at DESC LIMIT 5) ORDER BY v",
+      "SELECT v FROM t WHERE k IN (SELECT value FROM json_each(:keys))" } do
+      assert.same({ 0 }, { findings(statement, ARGUMENTS) }, statement)
+    end
+  end)
+
   it("has nothing to say about the examples", function()
     for app, files in pairs { ["examples/kv"] = "3 files", ["examples/counter.lua"] = "1 file" } do
       assert.same({ 0, ("check: %s, 0 findings; 300 entries applied alike by three machines\n"):format(files) },
@@ -67,10 +99,14 @@ describe("moonclave check", function()
     { "local f, e = load '' if f then f() else local s = e:sub(9)\nstate.x = s end", 2, "release", "caught error" },
     { "local ok, e ok, e = xpcall(type, tostring)\nstate.x = ok and 1 or e", 2, "release", "caught error" },
     { "local _, e = pcall(type)\nreturn e:find 'bad argument'", 2, "release", "searches a caught error" },
-    { "\n\nreturn os.time()", 3, "not there", "os.time is not available in a state machine: use ctx.time" },
+    { "\n\nreturn os.time()", 3, "not there", "os.time() is not available in a state machine: use ctx.time" },
+    { "return os.date '!%F'", 1, "not there", "os.date without a time is not available" },
     { "return io.open 'x'", 1, "not there", "io.open is not available in a state machine: a state machine touches no" },
-    { "print(1)", 1, "not there", "print is not available in a state machine: use log(...)" },
+    { "warn(1)", 1, "not there", "warn is not available in a state machine: use log(...)" },
     { "return math.pow(1, 2)", 1, "not there", "math.pow is not available" },
+    { "return unpack {}", 1, "not there", "unpack does not exist in a state machine: use table.unpack" },
+    { "return stat or 1", 1, "not there", "stat does not exist" },
+    { "return ctx.n or math.pow(1, 2)", 1, "not there", "math.pow is not available" },
     { "return coroutine.wrap(1)", 1, "not there", "coroutine.wrap is not available" },
     { "return stat.list", 1, "not there", "stat does not exist in a state machine" },
     { "return nothing", 1, "not there", "nothing does not exist in a state machine" },
@@ -131,6 +167,7 @@ describe("moonclave check", function()
     { "local m = {} setmetatable({}, m) m.__mode = 'k'" },
     { "return '2 ^ 3', [[os.time()]] -- x ^ y\n" },
     { "goto done ::done:: return 1 << 2 | 3 // 2 ~ 1" },
+    { "return os.date('!%F', os.time { year = 2031, month = 5, day = 17 })" },
     { "return os.time() -- check: ignore\n" },
   } do
     it(("leaves alone: %s"):format(row[1]), function()
@@ -187,12 +224,12 @@ describe("moonclave check", function()
 
   it("lets a module look for what there is as it is loaded, and leaves a library alone that says so", function()
     local library = "local unpack = table.unpack or unpack\nlocal M, n = {}, 0\n" ..
-      "function M.f() n = n + 1 return os.time(unpack {}) end\nreturn M"
+      "function M.f() n = n + 1 return os.clock(unpack {}) end\nreturn M"
     local files = { ["fsm.lua"] = machine("return library.f()", "local library = require 'library' "),
       ["library.lua"] = library }
     local _, lines, text = check(files)
     assert.equal(3, #lines, text)
-    assert.matches("^app/library.lua:3: os.time", lines[1])
+    assert.matches("^app/library.lua:3: os.clock", lines[1])
     assert.matches("^app/library.lua:3: this assignment changes n", lines[2])
     files["library.lua"] = "-- Somebody's. check: ignore file\n" .. library
     assert.equal("check: 2 files, 0 findings\n", select(3, check(files)))
@@ -230,7 +267,7 @@ describe("moonclave check", function()
     assert.equal("app/fsm.lua: nothing reads `querys`: write `queries`, or make it a local [loading]", lines[1])
     _, lines = check { ["fsm.lua"] = "return { commands = {}, limits = {} }" }
     assert.equal("app/fsm.lua: nothing reads `limits`: a state machine has version, init, commands, queries, " ..
-      "arguments, redis and migrate [unread]", lines[1])
+      "arguments, sql, redis and migrate [unread]", lines[1])
   end)
 
   for _, row in ipairs { -- a field of api.lua, a field of fsm.lua, what is said
@@ -256,6 +293,15 @@ describe("moonclave check", function()
       assert.matches(row[3], text, 1, true)
     end)
   end
+
+  it("makes up users for an app that reads ctx.user, unless its sim.lua says who calls", function()
+    local files = { ["fsm.lua"] = [[
+return { commands = { visit = function(state, _, ctx) state[ctx.user.id] = true end },
+  queries = { known = function(state, _, ctx) return state[ctx.user.id] end } }]] }
+    assert.matches("^check: 1 file, 0 findings", expect.exit(0, check(files, "--entries 60"))[1])
+    files["sim.lua"] = "return { user = function() return nil end }"
+    assert.matches("nil value %(field .user.%)", expect.exit(1, check(files, "--entries 60"))[1])
+  end)
 
   it("names what fails every time: that was not checked", function()
     local fsm = [[

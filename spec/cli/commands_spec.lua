@@ -65,7 +65,7 @@ describe("the command line", function()
   cluster.it("explains itself", function()
     local text = expect.exit(0, run "help")
     for _, name in ipairs {
-      "start", "cluster", "status", "snapshot", "bench", "member", "inspect", "repair",
+      "start", "cluster", "status", "export", "bench", "member", "inspect", "repair",
     } do
       assert.is_truthy(text:find("\n  " .. name .. " ", 1, true), text)
       local help_code, help = run("help", name)
@@ -74,6 +74,7 @@ describe("the command line", function()
       local flag_code, flag_help = run(name, "--help")
       assert.are.same({ 0, help }, { flag_code, flag_help })
     end
+    assert.matches("`snapshot` takes a snapshot", text, 1, true)
     text = expect.exit(0, run "--version")
     assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+ %(commit [%w, ]+%)\n$", text)
   end)

@@ -111,7 +111,8 @@ describe("deploy", function()
     local changes = require "moonclave.cli.deploy.changes".between(old, machine "state.ids = { 1, 2 }")
     local bundle = fsm.bundle { ["fsm.lua"] = "" }
     local found = { report = { warnings = {} }, app = { bundle = bundle }, contents = fsm.files(bundle), about = {},
-      trial = { changes = changes, before = old:names(), after = old:names(), commands = {} } }
+      trial = { changes = changes, before = old:names(), after = old:names(), commands = {},
+        sql = { adds = {}, drops = {} } } }
     report.complete(found)
     assert.same({ { change = "changed", path = "ids", before = "a JSON object", after = "a JSON array" } },
       found.report.state.first)

@@ -33,12 +33,16 @@ local function session(story)
       return last and all:sub(1, last), all
     end)
   end
+  function author.types(text)
+    author.screen:expect "#%d+>$"
+    author.screen:type(text .. "\n")
+  end
   function author.asks(path, body)
     return shell.must("LD_PRELOAD= curl -s --noproxy '*' %s %s%s",
       body and "-d " .. shell.quote(body) or "", author.url, path)
   end
   story(author)
-  author.screen:keys "C-c"
+  author.types "exit"
   assert.equal(0, author.screen:ended())
   assert.same({}, shell.tree(folder.path .. "/tmp"))
 end
@@ -51,7 +55,7 @@ describe("moonclave dev", function()
       author.asks("/items/fig/add", '{"count":3}')
       author.edit("fsm.lua", "] = count", "] = = count")
       author.sees "the old version keeps running"
-      author.screen:keys("r", "Enter")
+      author.types "reset"
       author.sees "a new cluster needs an app that loads"
       assert.matches('"count":4', author.asks("/items/fig/add", '{"count":1}'))
       author.edit("fsm.lua", "= = count", "= count + 0")
@@ -64,7 +68,7 @@ describe("moonclave dev", function()
       for line in shell.read "lua/moonclave/guide/developing.md":match "```text\n(.-)```":gmatch "[^\n]+" do
         assert.matches(line:sub(10):gsub("http.*9091", author.url), author.screen:text(), 1, true)
       end
-      author.screen:keys("r", "Enter")
+      author.types "reset"
       author.sees(author.url)
       assert.matches('"count":0', author.asks "/items/fig")
       assert.equal(author.url .. "/ui/\n", shell.read(author.folder .. "/opened"))
@@ -97,6 +101,29 @@ describe("moonclave dev", function()
       os.remove(author.folder .. "/shop/api.lua")
       author.sees "reloaded api.lua (removed)"
       assert.is_nil((io.open(author.folder .. "/opened")))
+    end)
+  end)
+
+  cluster.it("starts and reloads with a secret in its config, and has a prompt that kills nodes", function()
+    session(function(author)
+      shell.must("cd '%s' && umask 077 && '%s' secret >secret", author.folder, shell.program)
+      shell.write(author.folder .. "/node.lua", 'return { secret_file = "secret" }')
+      author.start("--nodes=1", "--no-open", "--config=node.lua")
+      author.sees(author.url .. "/ui/")
+      author.sees "need a token"
+      author.edit("fsm.lua", "return fsm", "function fsm.queries.fresh() return 6 * 7 end\n" ..
+        "function fsm.commands.say(_, c) print('said', c.n) end return fsm")
+      author.sees "state kept"
+      author.types "say{ n = 1 }"
+      author.sees "said 1"
+      author.types 'fresh{}, kill "n1"'
+      author.sees 'n1 ended by signal 9; start "n1" starts it again 42'
+      author.screen:type 'start "n1"\n'
+      cluster.eventually("a new line is shown", function()
+        author.types "say{ n = 2 }"
+        return author.screen:text():find "said 2"
+      end)
+      assert.equal(1, select(2, author.screen:text():gsub("said 1", "")), "the restart shows an old line")
     end)
   end)
 

@@ -58,6 +58,14 @@ describe("moonclave help", function()
     end
   end)
 
+  it("finds words of the guide, of the annotations and of the commands", function()
+    for words, wanted in pairs { cookie = "cookie", cors = "cors", profile = "--profile", export = "JSON lines",
+      ["client:propose"] = "client:propose(name", connect = "moonclave.connect(options)",
+      ["no-open"] = "help dev\n", kill = 'kill "n2"' } do
+      has(help(words), wanted)
+    end
+  end)
+
   it("makes a manual page of each topic", function()
     has(help "--man reference", ".SS\nexpire\n.RS\n.EX\nexpire(table, key, time)\n.EE")
     for _, name in ipairs(shell.has "mandoc" and TOPICS or {}) do

@@ -333,4 +333,10 @@ describe("env", function()
       'print(type(require("moonclave.sim").cluster), package.path:find("/usr", 1, true) ~= nil)'))
     assert.same({ 0, "function\ttrue\n" }, { code, text })
   end)
+
+  it("keeps the paths that Lua 5.4 has, and leaves the variables of other versions alone", function()
+    local show = ("eval \"$('%s' env)\" && echo \"$LUA_PATH $LUA_CPATH\" && lua5.4 -e '%s'"):format(program,
+      'print(package.path:match "[^;]*$", package.cpath:match "[^;]*$")')
+    assert.same({ 0, "a b\na\tc\n" }, { sh("export LUA_PATH=a LUA_CPATH=b LUA_CPATH_5_4=c && " .. show) })
+  end)
 end)

@@ -56,7 +56,7 @@ describe("make install", function()
   it("puts all of the library, and of the modules in C those that it requires and no others", function()
     local tree = shell.tree(prefix)
     local wanted = {}
-    for _, path in ipairs(shell.lines(shell.must "find lua -type f -name '*.lua'")) do
+    for _, path in ipairs(shell.lines(shell.must "find lua/moonclave -type f -name '*.lua'")) do
       local installed = "share/lua/5.4/" .. path:match "^lua/(.*)$"
       assert.is_true(contains(tree, installed), installed)
       for name in shell.read(path):gmatch "[\"']moonclave%.([%a_]+)[\"']" do
@@ -86,6 +86,9 @@ describe("make install", function()
     local script = { ("local tree = '%s'\n"):format(prefix), [[
       package.path = tree .. "/share/lua/5.4/?.lua;" .. tree .. "/share/lua/5.4/?/init.lua"
       package.cpath = tree .. "/lib/lua/5.4/?.so"
+      -- The modules of fsm.use run in a node, which provides these.
+      moonclave = {}
+      for _, name in ipairs { "http", "cluster", "sha256" } do package.loaded["moonclave." .. name] = {} end
     ]] }
     for _, path in ipairs(shell.tree(prefix .. "/share/lua/5.4/moonclave")) do
       local name = path:match "^(.*)%.lua$"
@@ -220,6 +223,20 @@ describe("the commit of `moonclave --version`", function()
     assert.equal(commit .. ", modified\n", run "echo >>commit && ./commit")
     assert.equal(commit .. "\n", run "git archive --prefix=archive/ HEAD | tar x && cd archive && ./commit")
     assert.equal("unknown\n", run "mkdir copy && cp commit copy && cd copy && ./commit")
+  end)
+end)
+
+describe("make", function()
+  it("says in one line, before it compiles, that the Lua it finds is not 5.4", function()
+    local folder <close> = shell.folder()
+    shell.write(folder.path .. "/lua.h", "#define LUA_VERSION_MAJOR_N 5\n#define LUA_VERSION_MINOR_N 5\n"
+      .. "#define LUA_VERSION_NUM (LUA_VERSION_MAJOR_N * 100 + LUA_VERSION_MINOR_N)\n") -- as in Lua 5.5.0
+    local build = cluster.folder() -- make takes no spaces in its name
+    local text = expect.exit(2, shell.run([[make -s BUILD=%s PKG_CFLAGS="-I'%s'"]], build, folder.path))
+    local made = shell.run("ls %s/*/*.o", build) == 0
+    cluster.remove(build)
+    assert.matches("^[^\n]*needs Lua 5.4, but the compiler finds Lua 5.5: run scripts/deps[^\n]*\n$", text)
+    assert.is_false(made)
   end)
 end)
 

@@ -25,6 +25,8 @@ local SERIES = {
   { 'limit_used{limit="state"}', "70x20", LimitNear = "90x20" },
   { 'limit_max{limit="state"}', "0x9 100x10" },
   { "state_divergences_total", "1x9 0x10", StateDiverged = "0x9 1x10" },
+  { "archive_index", "7x4 0 7x14", ArchiveOld = "7x4 0x15" },
+  { "archive_age_seconds", "1x8 70 1x10", ArchiveOld = "1x4 0+1x15" },
   { "api_worker_faults_total", "3x20", WorkerFaults = "3x15 4x4" },
   { "timers_failed_total", "3x20", TimersFail = "3x15 4x4" },
 }
@@ -57,7 +59,7 @@ describe("moonclave monitor", function()
   it("has alerts that each fire for their own fault, and stay quiet through a restart #extra", function()
     local tests = { scene() }
     for alert in rules:gmatch "alert: Moonclave(%a+)" do tests[#tests + 1] = scene(alert) end
-    assert.equal(16, #tests)
+    assert.equal(17, #tests)
     promtool("test", { rule_files = { "rules.yml" }, tests = tests })
   end)
 
@@ -72,7 +74,7 @@ describe("moonclave monitor", function()
   cluster.it("works as the guide says, names only series that nodes serve, and draws them all #extra", function()
     cluster.in_folder(function(folder)
       local someone <close> = reader.new(folder)
-      assert.equal(5, someone:follow "lua/moonclave/guide/monitoring.md")
+      assert.equal(9, someone:follow "lua/moonclave/guide/monitoring.md")
       cluster.eventually("the leader knows its peers", function()
         local served = shell.must("LD_PRELOAD= curl -s --noproxy '*' 'http://127.0.0.1:[%d-%d]/metrics'",
           someone.port + 3, someone.port + 5)

@@ -9,7 +9,7 @@ describe("moonclave new", function()
   local folder
   setup(function()
     folder = shell.folder()
-    folder.said = shell.must("cd '%s' && '%s' new shop", folder.path, shell.program)
+    folder.said = shell.must("cd '%s' && PATH=/none '%s' new shop", folder.path, shell.program)
   end)
   teardown(function() folder.remove() end)
 
@@ -54,8 +54,26 @@ describe("moonclave new", function()
   end)
 
   it("has a spec that passes by `busted`, whatever Lua that is", function()
-    local text = expect.exit(0, in_shop "busted -o plainTerminal")
-    assert.matches("\n4 successes / 0 failures / 0 errors / 0 pending", text, 1, true)
+    local unset = "unset LUA_PATH LUA_CPATH LUA_PATH_5_4 LUA_CPATH_5_4"
+    local text = expect.exit(0, shell.run("cd '%s/shop' && %s && busted -o plainTerminal", folder.path, unset))
+    assert.matches("\n6 successes / 0 failures / 0 errors / 0 pending", text, 1, true)
+  end)
+
+  it("lets specs and sim.lua require its rocks, JSON, base64 and SHA-256", function()
+    local copy <close> = shell.folder()
+    shell.must("cp -R '%s/shop/.' '%s' && mkdir -p '%s/lua_modules/share/lua/5.4/rock'", folder.path, copy.path,
+      copy.path)
+    shell.write(copy.path .. "/lua_modules/share/lua/5.4/rock/init.lua", [[
+      local json, base64, sha256 = require "moonclave.json", require "moonclave.base64", require "moonclave.sha256"
+      local text = '{"a":[9007199254740993,null,[],{}]}'
+      assert(json.encode(json.decode(text)) == text and base64.decode(base64.encode "\255") == "\255")
+      print(sha256.hex "abc")]])
+    shell.write(copy.path .. "/sim.lua", 'require "rock" return { settings = { duration = 1, nodes = 1 } }')
+    shell.write(copy.path .. "/spec/app_spec.lua", 'it("has a rock", function() require "rock" end)')
+    for _, command in ipairs { ("cd '%s' && busted"):format(copy.path),
+      ("'%s' sim '%s' --seeds 1"):format(shell.program, copy.path) } do
+      assert.matches("ba7816bf8f01cfea414140de5dae2223", expect.exit(0, shell.run("%s", command)))
+    end
   end)
 
   it("has nothing for `moonclave check` to say", function()
@@ -80,12 +98,13 @@ describe("moonclave new", function()
     if not shell.has "luacheck" then return pending "luacheck is not installed" end
     local code, text = in_shop "luacheck --no-color ."
     assert.equal(0, code, text)
-    shell.write(folder.path .. "/shop/bad.lua", "return os.time()\n")
+    shell.write(folder.path .. "/shop/bad.lua", "print(debug.traceback())\nreturn os.clock()\n")
     shell.must("cd '%s/shop' && mv fsm.lua kept && mv bad.lua fsm.lua", folder.path)
     code, text = in_shop "luacheck --no-color ."
     shell.must("cd '%s/shop' && mv kept fsm.lua", folder.path)
     assert.equal(1, code, text)
-    assert.matches("accessing undefined variable 'os'", text, 1, true)
+    assert.matches("accessing undefined field 'clock' of global 'os'", text, 1, true)
+    assert.matches("Total: 1 warning ", text, 1, true)
   end)
 
   it("is served by nodes, and answers what its README says", function()

@@ -58,10 +58,10 @@ describe("the rockspec", function()
       named[header:match "^[^/]+/" or header] = true
     end
     for header, file in pairs(files) do
-      -- http-parser's successor has the same callbacks: one or the other is there; msgpack.h brings its folder along
+      -- make asks for llhttp or http-parser, whichever is there; msgpack.h brings its folder along
       if header == "curl/curl.h" then -- LuaRocks would not find it on Debian, so the build itself asks for it
         assert.matches('#error "curl/curl.h is missing: install', shell.read(file), 1, true)
-      elseif header ~= "llhttp.h" and not header:match "^msgpack/" then
+      elseif header ~= "llhttp.h" and header ~= "http_parser.h" and not header:match "^msgpack/" then
         assert.is_true(named[header:match "^[^/]+/" or header] == true,
           ("%s, which %s includes, is in no external dependency of %s"):format(header, file, path))
       end
@@ -69,7 +69,7 @@ describe("the rockspec", function()
   end)
 
   it("names every library that the program is linked with", function()
-    local known = {}
+    local known = { llhttp = true, http_parser = true } -- make asks for one of these
     for _, one in pairs(rockspec.external_dependencies) do
       if one.library then known[one.library] = true end
     end

@@ -71,14 +71,35 @@ describe("moonclave sim", function()
   end)
 
   it("leaves out faults, shows what was met, and speaks JSON", function()
-    local _, text = run "sim examples/kv --seeds 12 --faults disk-full,one_way --coverage"
+    local _, text = run "sim examples/kv --seeds 12 --faults disk-full,one_way --situations"
     assert.matches("\n%s+full_disks%s+[1-9]", text)
     assert.matches("\n%s+pauses%s+0\n", text)
     assert.matches("\nstates met, %d+ of %d+:\n", text)
-    _, text = run "sim examples/kv --seeds 4 --faults=-partition,-isolate_leader --coverage"
+    _, text = run "sim examples/kv --seeds 4 --faults=-partition,-isolate_leader --situations"
     assert.matches("\n%s+partitions%s+0\n", text)
     local json = expect.exit(0, run "sim examples/kv --seeds 3 --json")
     assert.matches('^{.*"seeds":3,.*"violations":0}\n$', json)
+  end)
+
+  it("counts the lines that ran in all processes, in runs that are the same as without counting", function()
+    local path = os.tmpname()
+    local function lcov(jobs)
+      local text = expect.exit(0, run("sim examples/counter.lua --seeds 2 --jobs " .. jobs .. " --coverage " .. path))
+      local file <close> = assert(io.open(path))
+      return file:read "a", text
+    end
+    local counts, text = lcov(2)
+    assert.matches("^TN:\nSF:examples/counter.lua\n", counts)
+    assert.equal(counts, (lcov(1)))
+    os.remove(path)
+    assert.matches("examples/counter.lua: %d+ of %d+ lines ran", text)
+    assert.matches(text:match "\n(%d+ raft steps)", expect.exit(0, run "sim examples/counter.lua --seeds 2"))
+  end)
+
+  it("refuses a file for the coverage before it runs a seed", function()
+    local code, text, complaint = run "sim examples/counter.lua --seeds 1 --coverage /none/lcov.info"
+    assert.same({ 74, "" }, { code, text })
+    assert.matches("--coverage: /none/lcov.info: ", complaint, 1, true)
   end)
 
   it("names what fails every time", function()

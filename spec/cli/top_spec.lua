@@ -64,6 +64,13 @@ describe("moonclave top", function()
     assert.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
     local text = sees "\ncommit [3-9]%d*   [%d.]+ commits/s   latency p50 [%d.]+ m?s, p99 [%d.]+ m?s\n"
     assert.is_true(tonumber(text:match "p99 ([%d.]+)") > 0)
+    assert.equal(404, c:http("n2", "GET", "/kv/none").status)
+    assert.equal(200, c:http("n3", "GET", "/kv/a").status)
+    sees "\n  tables: items %d+ B\n"
+    tmux "resize-window -t top -x 80 -y 30"
+    sees "\nput +1 +[%d.]+ +0 +0 +[%d.]+ [um]s +[%d.]+ [um]s +%d+%%\n" -- three nodes have run it
+    sees "\nGET /kv/%S+ +2 +[%d.]+ +0 +1 " -- two nodes have served one each
+    tmux "resize-window -t top -x 80 -y 24"
     local chosen = tonumber(text:match "\n> n(%d)")
     local target = c:leader() == "n3" and 2 or 3
     for _ = chosen, target - 1 do keys "Down" end
@@ -84,8 +91,8 @@ describe("moonclave top", function()
     keys "n"
     sees "x remove   q quit"
     c:kill "n1"
-    text = sees "\n[> ] n1 +voter +does not answer   127"
-    assert.matches("%d%d:%d%d:%d%d  n1 does not answer\n", text)
+    sees "\n[> ] n1 +voter +does not answer   127"
+    sees "%d%d:%d%d:%d%d  n1 does not answer\n" -- tmux may have shown only the top of that frame
     c:start "n1"
     sees "  n1 answers again\n"
     sees "\n[> ] n1 +voter follower "

@@ -46,7 +46,7 @@ describe("clients in other languages #extra", function()
 
   cluster.it("print what the guide shows; one is generated from /v1/openapi.json", function()
     local someone <close> = reader.new(folder)
-    assert.equal(13, someone:follow "lua/moonclave/guide/clients.md")
+    assert.equal(14, someone:follow "lua/moonclave/guide/clients.md")
     assert.matches("limit?: number", cluster.read_file(folder .. "/Api.d.ts"), 1, true)
   end)
 

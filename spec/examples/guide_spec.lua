@@ -17,7 +17,7 @@ end
 
 describe("the commands of", function()
   follows "README.md"
-  for _, topic in ipairs { "apps", "operating", "backup", "security", "redis" } do
+  for _, topic in ipairs { "apps", "workflows", "operating", "backup", "security", "redis" } do
     follows("lua/moonclave/guide/" .. topic .. ".md")
   end
 end)

@@ -17,7 +17,30 @@ describe("the commands of", function()
     assert.equal(1, someone:follow "lua/moonclave/guide/install.md")
   end)
 
-  for _, name in ipairs { "locks", "bank", "leaderboard", "queue", "scheduler", "redis" } do
+  cluster.it("the README of chat print what it shows", function()
+    local someone <close> = reader.new(uv.cwd())
+    local _ <close> = setmetatable({}, { __close = function() uv.os_unsetenv "LOGIN_KEY" end })
+    uv.os_setenv("LOGIN_KEY", select(2, cluster.moonclave "secret"))
+    assert.equal(6, someone:follow "examples/chat/README.md")
+  end)
+
+  cluster.it("the page on SQL tables write rows, and read them as a query, ad hoc and as a feed", function()
+    cluster.in_folder(function(folder)
+      local someone <close> = reader.new(folder)
+      assert.equal(7, someone:follow "lua/moonclave/guide/sql.md")
+    end)
+  end)
+
+  cluster.it("the page on modules call two of them over HTTP and at the prompt, and deploy a third", function()
+    cluster.in_folder(function(folder)
+      local someone <close> = reader.new(folder)
+      assert.is_true(someone:follow "lua/moonclave/guide/modules.md" > 5)
+    end)
+  end)
+
+  for _, name in ipairs {
+    "locks", "bank", "leaderboard", "queue", "orders", "quota", "scheduler", "mailer", "redis",
+  } do
     cluster.it(("the README of %s print what it shows"):format(name), function()
       local someone <close> = reader.new(uv.cwd())
       assert.is_true(someone:follow(("examples/%s/README.md"):format(name)) > 2)

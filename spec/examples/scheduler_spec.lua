@@ -1,8 +1,10 @@
+local bundle = require "native.machine".bundle
 local cluster = require "support.cluster"
+local machines = require "script.fsm.support"
 local uv = require "luv"
 
 describe("the scheduler's cron lines", function()
-  local next_time = dofile "examples/scheduler/cron.lua"
+  local next_time = require "moonclave.scheduler.cron"
   local FRIDAY_NOON = 1798200000000 -- 25 December 2026
 
   for line, expected in pairs {
@@ -10,7 +12,7 @@ describe("the scheduler's cron lines", function()
     ["30 6 * * 1-5"] = "Mon 2026-12-28 06:30:00", ["0 0 * * 7"] = "Sun 2026-12-27 00:00:00",
     ["0 12 25 12 *"] = "Sat 2027-12-25 12:00:00", ["0 0 29 2 *"] = "Tue 2028-02-29 00:00:00",
     ["0 0 13 * 5"] = "Fri 2027-01-01 00:00:00", ["5,9 1/10 * * *"] = "Fri 2026-12-25 21:05:00",
-    ["0 0 31 2-6/3 *"] = "Mon 2027-05-31 00:00:00",
+    ["0 0 31 2-6/3 *"] = "Mon 2027-05-31 00:00:00", ["0 0 */2 * 1"] = "Mon 2027-01-11 00:00:00",
   } do
     it(line, function() assert.equal(expected, os.date("!%a %F %T", next_time(line, FRIDAY_NOON) // 1000)) end)
   end
@@ -27,10 +29,50 @@ describe("the scheduler's cron lines", function()
     for _, line in ipairs { "", "60 * * * *", "*/0 * * * *", "5-1 * * * *", "1, * * * *", "x * * * *", "0 0 30 2 *" } do
       assert.equal("bad_request", select(2, pcall(next_time, line, 0)).code, line)
     end
+    assert.matches("UTC", select(2, pcall(next_time, "CRON_TZ=Europe/Berlin 0 0 * * *", 0)).message)
   end)
 end)
 
 describe("the scheduler", function()
+  local function app(options)
+    return { ["fsm.lua"] = ([[
+      local fsm = require "moonclave.app" {}
+      fsm.use("s", require "moonclave.scheduler", %s)
+      function fsm.commands.work(state, how)
+        state.runs = (state.runs or 0) + 1
+        while how == "loops" do end
+        if how == "refuses" then return nil, "not today" end
+      end
+      return fsm]]):format(options) }
+  end
+
+  it("runs only the commands that it may, and goes on after one has refused or exceeded a limit", function()
+    local machine = machines.machine(app '{ commands = { "work" } }', { settings = { command_steps_max = 100000 } })
+    local function set(name, command, url)
+      local schedule = { name = name, cron = "* * * * * *", command = command, arguments = command and name, url = url }
+      return select(2, machine:apply({ index = 2, time = 0 }, "s.set", schedule))
+    end
+    assert.matches("no schedule may run s.remove", set("a", "s.remove").message)
+    assert.matches("needs the scheduler's option `webhooks`", set("a", nil, "http://a/").message)
+    for _, how in ipairs { "works", "loops", "refuses" } do assert.equal(1000, set(how, "work")) end
+    for i, time in ipairs { 1000, 1001, 2000, 2001 } do machine:advance { index = 2 + i, time = time } end
+    local state = machine:state()
+    local works, loops, refuses = state.s.schedules.works, state.s.schedules.loops, state.s.schedules.refuses
+    assert.same({ 2, 2, 3000, "the command has not ended", "not today" },
+      { state.runs, works.calls, loops.time, loops.failure, refuses.failure, works.failure })
+    for options, why in pairs { ["{ webhooks = true }"] = "no longer allow the schedule loops",
+      ['{ commands = { "wrok" } }'] = "names wrok, which is not a command", ["{}"] = "needs the option",
+      ["{ webhooks = true, zone = 1 }"] = "has no option `zone`" } do
+      assert.matches(why, (select(2, machine:upgrade(bundle(app(options)), { index = 9, time = 2001 }))))
+    end
+  end)
+
+  it("keeps clients from its own commands, although the app has no api.lua", function()
+    local c <close> = require "moonclave.sim".cluster { app = "examples/scheduler" }
+    assert.equal(200, c:request { path = "/v1/command/scheduler.remove", json = { name = "a" } }.status)
+    assert.equal(403, c:request { path = "/v1/command/scheduler.called", json = { name = "a", time = 1 } }.status)
+  end)
+
   cluster.it("repeats a call that failed, and goes on under the next leader", function()
     local server, times = uv.new_tcp(), {}
     local _ <close> = setmetatable({}, { __close = function() server:close() end })
@@ -50,7 +92,7 @@ describe("the scheduler", function()
     local c <close> = cluster.started { app = "examples/scheduler" }
     local body = ('{"name":"tick","cron":"* * * * * *","url":"http://127.0.0.1:%d/hook"}')
       :format(server:getsockname().port)
-    local first = tonumber(c:http("n1", "POST", "/v1/command/set", body).body)
+    local first = tonumber(c:http("n1", "POST", "/v1/command/scheduler.set", body).body)
     cluster.eventually("two calls", function() return #times >= 2 end)
     assert.same({ first, first }, { times[1], times[2] })
     c:kill(c:leader())

@@ -1,4 +1,4 @@
--- What locks, bank, leaderboard and queue promise, in simulated clusters on virtual time.
+-- What locks, bank, leaderboard, queue and mailer promise, in simulated clusters on virtual time.
 local machines = require "script.fsm.support"
 local read_file = require "support.cluster".read_file
 local sim = require "moonclave.sim"
@@ -8,18 +8,28 @@ local function refusal(_, err) return err and err.code end
 describe("the locks example", function()
   it("renews a lease, frees it at its end under another leader, and then gives a higher token", function()
     local c <close> = sim.cluster { app = "examples/locks" }
-    local function acquire(owner) return c:propose("acquire", { name = "a", owner = owner, ttl_ms = 20000 }) end
+    local function acquire(owner) return c:propose("locks.acquire", { name = "a", owner = owner, ttl_ms = 20000 }) end
     local token = acquire "ann".token
     c:run(15)
     assert.equal(token, acquire "ann".token)
     c:crash(c:leader())
     c:run(15)
     assert.equal("held", refusal(acquire "bob"))
-    assert.equal("not_held", refusal(c:propose("release", { name = "a", owner = "bob" })))
+    assert.equal("not_held", refusal(c:propose("locks.release", { name = "a", owner = "bob" })))
     c:run(5.1)
-    assert.same({}, { c:query("holder", { name = "a" }) })
+    assert.same({}, { c:query("locks.holder", { name = "a" }) })
     assert.is_true(acquire "bob".token > token)
     assert.equal("bad_request", refusal(acquire(nil)))
+  end)
+
+  it("gives a higher token to each lease of one log entry", function()
+    local machine = machines.machine(read_file "examples/locks/fsm.lua")
+    local function run(name, owner)
+      return select(2, machine:apply({ index = 2 }, name, { name = "a", owner = owner }))
+    end
+    local token = run("locks.acquire", "ann").token
+    run("locks.release", "ann")
+    assert.is_true(run("locks.acquire", "bob").token > token)
   end)
 end)
 
@@ -30,7 +40,7 @@ describe("the bank example", function()
     for _, name in ipairs { "an", "ann" } do assert(c:propose("open", { account = name, amount = 10 })) end
     assert.equal("insufficient_funds", refusal(transfer("ann", 11)))
     assert.equal("bad_request", refusal(transfer("ann", -1)))
-    assert.equal("not_found", refusal(transfer(nil, 1)))
+    assert.equal("not_found", refusal(transfer("nobody", 1)))
     assert.equal("bad_request", refusal(c:propose("open", { account = "rich", amount = math.maxinteger })))
     assert.same({ 10, 0 }, { transfer("an", 10), transfer("ann", 10) })
     local amounts = {}
@@ -54,30 +64,40 @@ end)
 describe("the queue example", function()
   it("delays a job, retries it after a timeout and a failure, and keeps it as a dead letter", function()
     local c <close> = sim.cluster { app = "examples/queue" }
-    local id = c:propose("push", { body = "x", delay_ms = 10000, retry_ms = 10000 })
+    local id = c:propose("queue.push", { body = "x", delay_ms = 10000, retry_ms = 10000 })
     local function comes_after(seconds, attempt)
       c:run(seconds - 1)
-      assert.same({}, { c:propose("take", {}) })
+      assert.same({}, { c:propose("queue.take", {}) })
       c:run(1.1)
-      assert.same({ id = id, attempt = attempt, body = "x" }, c:propose("take", {}))
+      assert.same({ id = id, attempt = attempt, body = "x" }, c:propose("queue.take", {}))
     end
     comes_after(10, 1)
     c:crash(c:leader())
     comes_after(30 + 10, 2)
-    assert.equal("not_taken", refusal(c:propose("ack", { id = id, attempt = 1 })))
-    assert.equal("bad_request", refusal(c:propose("wake", id)))
-    assert.equal("delayed", c:propose("fail", { id = id, attempt = 2 }))
+    assert.equal("not_taken", refusal(c:propose("queue.ack", { id = id, attempt = 1 })))
+    assert.equal("bad_request", refusal(c:propose("queue.wake", id)))
+    assert.equal("delayed", c:propose("queue.fail", { id = id, attempt = 2 }))
     comes_after(20, 3)
-    assert.equal("dead", c:propose("fail", { id = id, attempt = 3, reason = "no ink" }))
+    assert.equal("dead", c:propose("queue.fail", { id = id, attempt = 3, reason = "no ink" }))
     c:run(100)
-    assert.same({ { id = id, body = "x", reason = "no ink" } }, c:query("dead", {}))
-    assert(c:propose("revive", { id = id }))
-    assert(c:propose("ack", { id = id, attempt = c:propose("take", {}).attempt }))
-    assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("counts", {}))
+    assert.same({ { id = id, body = "x", reason = "no ink" } }, c:query("queue.dead", {}))
+    assert(c:propose("queue.revive", { id = id }))
+    assert(c:propose("queue.ack", { id = id, attempt = c:propose("queue.take", {}).attempt }))
+    assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
+  end)
+
+  it("discards a dead letter, and no other job", function()
+    local c <close> = sim.cluster { app = "examples/queue" }
+    local id = c:propose("queue.push", { attempts = 1 })
+    assert.equal("not_found", refusal(c:propose("queue.discard", { id = id })))
+    assert.equal("dead", c:propose("queue.fail", { id = id, attempt = c:propose("queue.take", {}).attempt }))
+    assert(c:propose("queue.discard", { id = id }))
+    assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
   end)
 
   it("takes and acknowledges the first job of a backlog within a small budget", function()
-    local machine = machines.machine(read_file "examples/queue/fsm.lua", { settings = { command_steps_max = 5000 } })
+    local machine = machines.machine(read_file "examples/queue/fsm.lua")
+    machine:configure { command_steps_max = 5000 }
     local index = 1
     local function run(name, arguments)
       index = index + 1
@@ -85,7 +105,23 @@ describe("the queue example", function()
       assert.equal("ok", code, name)
       return reply
     end
-    for _ = 1, 2000 do run("push", { body = "x" }) end
-    run("ack", { id = run("take", {}).id, attempt = 1 })
+    for _ = 1, 2000 do run("queue.push", { body = "x" }) end
+    run("queue.ack", { id = run("queue.take", {}).id, attempt = 1 })
+  end)
+end)
+
+describe("the mailer example", function()
+  it("takes from the quota and queues in one transaction, and queues a report on time under any leader", function()
+    local c <close> = sim.cluster { app = "examples/mailer" }
+    local function send(delay_ms) return c:propose("send", { from = "a", to = "b", text = "", delay_ms = delay_ms }) end
+    assert.equal("bad_request", refusal(send(-1)))
+    assert.same({ 1, 2, 3, "exhausted" }, { send(), send(), send(), refusal(send()) })
+    assert.equal("bad_request", refusal(c:propose("quota.take", { name = "a", limit = 100 })))
+    assert(c:propose("scheduler.set", { name = "daily", cron = "0 * * * * *", command = "report" }))
+    c:crash(c:leader())
+    c:run(60.5)
+    assert.equal(4, c:query("outbox.counts", {}).pushed)
+    for _ = 1, 3 do c:propose("outbox.take", {}) end
+    assert.equal("3 sent, 0 undeliverable", c:propose("outbox.take", {}).body.text)
   end)
 end)

@@ -194,6 +194,8 @@ local function ports_of(node)
       node.log_reads[#node.log_reads + 1] = { token = token, first = first, last = last, max_bytes = max_bytes }
     end,
     snapshot = function(job) node.jobs[#node.jobs + 1] = job end,
+    -- Only while `node.has_upload`: the disk has the SQL tables of a backup.
+    tables = node.has_upload and function(deletes_it) node.has_upload = not deletes_it end or nil,
     -- Only where the world has `disk_bytes`, the size of each disk. `node.disk_bytes` overrides it.
     measure_disk = world.options.disk_bytes and function(incoming)
       node.jobs[#node.jobs + 1] = { kind = "measure", incoming = incoming }
@@ -264,8 +266,9 @@ function Node:start(overrides)
     id = self.id, crash_index = o.crash_index or crash_index, crashes = o.crashes or crashes,
     incarnation = self.disk.incarnation, cluster = self.disk.cluster,
     first_configuration = self.disk.configuration, consistency = self.disk.consistency, redact_state = o.redact_state,
-    address = o.address, peers = not o.join and (o.peers or world.peers) or nil, join = o.join,
-    labels = o.labels, bundle = o.bundle or "BUNDLE", config = o.config or "\xC0",
+    address = o.address, peers = (o.auto_join or not o.join) and (o.peers or world.peers) or nil, join = o.join,
+    was_removed = o.was_removed,
+    auto_join = o.auto_join, labels = o.labels, bundle = o.bundle or "BUNDLE", config = o.config or "\xC0",
     lua_release = o.lua_release or "5.4.4", memory_bytes = o.memory_bytes,
     seed = o.seed or #self.id * 1000 + self.disk.incarnation,
     apply_slice_us = o.apply_slice_us or 0, settings = settings, ports = ports_of(self), machine = machine_of(self),

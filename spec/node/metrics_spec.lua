@@ -64,7 +64,8 @@ local function check_names(order)
     assert.matches("^moonclave_", family.name)
     assert.equal(family.type == "counter", family.name:match "_total$" ~= nil, family.name)
     assert.is_nil(family.name:match "_ms$" or family.name:match "_us$" or family.name:match "milli", family.name)
-    assert(#family.samples > 0 or family.name:match "^moonclave_peer_", family.name .. " has no samples")
+    local may_be_empty = family.name:match "^moonclave_peer_" or family.name:match "^moonclave_app_"
+    assert(#family.samples > 0 or may_be_empty, family.name .. " has no samples")
   end
 end
 
@@ -205,5 +206,91 @@ describe("the metrics", function()
     check_names(order)
     assert.equal(0, value(families, "moonclave_role", { role = "follower" }))
     assert.equal(0, value(families, "moonclave_ready"))
+  end)
+end)
+
+describe("the figures of the app", function()
+  local FSM = [[
+local fsm = { commands = {}, queries = {}, arguments = { add = { name = "string" } } }
+function fsm.init() return { items = { a = { 1 }, b = { 2 } }, count = 1 } end
+function fsm.commands.add(state, command) state[command.name] = { "x" } end
+function fsm.commands.refuse() return nil, "no" end
+function fsm.commands.fail() error "wrong" end
+function fsm.commands.crawl() for _ = 1, 5000000 do end end
+function fsm.commands.later(_, _, ctx) ctx.after(0, "crawl") end
+fsm.commands['odd"\\\n%\255'] = function() end
+function fsm.queries.peek() return 1 end
+return fsm]]
+  local API = [[
+local cluster = require "moonclave.cluster"
+return { routes = {
+  ["GET /status/:code"] = function(request) return tonumber(request.params.code) end,
+  ["GET /raise"] = function() error "planted" end,
+  ["GET /relay"] = function() return cluster.relay "refuse" end,
+} }]]
+  local c, folder
+  setup(function()
+    cluster.run(function()
+      folder = cluster.folder()
+      cluster.write_file(folder .. "/fsm.lua", FSM)
+      cluster.write_file(folder .. "/api.lua", API)
+      c = cluster.started { nodes = 1, app = folder, flags = { "--slow-apply-ms=1" } }
+    end)
+  end)
+  teardown(function()
+    cluster.run(function()
+      c:close()
+      cluster.remove(folder)
+    end)
+  end)
+
+  local function command(name, body) return c:http("n1", "POST", "/v1/command/" .. name, body).status end
+  local function get(path) return c:http("n1", "GET", path) end
+  local function counts(families, kind, name)
+    local found = {}
+    for i, what in ipairs { "calls", "errors", "refusals" } do
+      found[i] = value(families, "moonclave_app_" .. what .. "_total", { kind = kind, name = name })
+    end
+    return found
+  end
+
+  cluster.it("count the calls, errors and refusals of each command, query and route", function()
+    assert.same({ 200, 400, 500, 409 },
+      { command("add", '{"name":"item"}'), command("add", '{"name":[]}'), command "fail", get("/relay").status })
+    for _, path in ipairs { "/v1/query/peek", "/status/200", "/status/404", "/status/503", "/raise" } do get(path) end
+    local families = metrics(c, "n1")
+    assert.same({ 2, 0, 1 }, counts(families, "command", "add"))
+    assert.same({ 1, 1, 0 }, counts(families, "command", "fail"))
+    assert.same({ 1, 0, 1 }, counts(families, "command", "refuse"))
+    assert.same({ 0, 0, 0 }, counts(families, "command", "odd%22%5C%0A%25%FF"))
+    assert.same({ 1, 0, 0 }, counts(families, "query", "peek"))
+    assert.same({ 3, 1, 1 }, counts(families, "route", "GET /status/:code"))
+    assert.same({ 1, 1, 0 }, counts(families, "route", "GET /raise"))
+    assert.same({ 1, 0, 1 }, counts(families, "route", "GET /relay"))
+    assert.is_true(value(families, "moonclave_app_seconds_total", { name = "GET /relay" }) > 0)
+  end)
+
+  cluster.it("have no series for names that clients make up", function()
+    assert.same({ 404, 404, 404, 200 }, { command "unheard", get("/v1/query/unheard").status, get("/unheard").status,
+      command("add", '{"name":"unheard"}') })
+    assert.is_nil(get("/metrics").body:find "unheard")
+    assert.matches('"tables":%[{"bytes":%d+,"keys":2,"name":"items"}%]}$', get("/v1/app/stats").body)
+    assert.equal(2, value(metrics(c, "n1"), "moonclave_app_table_keys", { name = "items" }))
+  end)
+
+  cluster.it("show a slow command, which counts once although it is repeated in the background", function()
+    assert.equal(200, command "later")
+    local families = cluster.eventually("the timer has run", function()
+      local now = metrics(c, "n1")
+      return counts(now, "command", "crawl")[1] > 0 and now
+    end)
+    assert.same({ 1, 0, 0 }, counts(families, "command", "crawl"))
+    assert.is_true(value(families, "moonclave_long_calls_total") > 1) -- loading the app was one
+    local longest = value(families, "moonclave_app_longest_seconds", { name = "crawl" })
+    assert.is_true(longest > 0.001 and longest < value(families, "moonclave_app_seconds_total", { name = "crawl" }))
+    cluster.eventually("health names the command", function() -- on a busy machine, another entry may have been slower
+      if get("/v1/health").body:find "applies slowly: the command crawl took %d+ ms" then return true end
+      assert.equal(200, command "crawl")
+    end)
   end)
 end)

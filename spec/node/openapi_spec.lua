@@ -5,6 +5,12 @@ local uv = require "luv"
 
 local FSM = [[
 local fsm = { commands = {}, queries = {}, arguments = { nap = { wait = "integer" }, none = {} } }
+local row = { type = "table", fields = { id = { type = "integer", required = true, min = 1, max = 9 } } }
+fsm.arguments.book = {
+  rows = { type = "list", items = row, max = 3, required = true }, name = { type = "string", min = 1 },
+  class = { type = "string", one_of = { "first", "second" }, default = "second" },
+}
+function fsm.commands.book() end
 -- Sells a seat.
 function fsm.commands.sell(_, command) return command.seat end
 -- caf]] .. "\xe9\n" .. [[
@@ -50,6 +56,15 @@ describe("a node", function()
     assert.same({ type = "object", properties = { seat = {} }, additionalProperties = true }, arguments(sell))
     assert.equal("integer", arguments(first.paths["/v1/query/nap"].post).properties.wait.type)
     assert.is_false(arguments(first.paths["/v1/query/none"].post).additionalProperties)
+    local id = { type = "integer", format = "int64", minimum = 1, maximum = 9 }
+    local row = { type = "object", additionalProperties = false, required = { "id" }, properties = { id = id } }
+    assert.same({ type = "object", additionalProperties = false, required = { "rows" }, properties = {
+      rows = { type = "array", items = row, maxItems = 3 }, name = { type = "string", minLength = 1 },
+      class = { type = "string", enum = { "first", "second" }, default = "second" },
+    } }, arguments(first.paths["/v1/command/book"].post))
+    local refused = c:http("n1", "POST", "/v1/command/book", '{"rows":[{}]}')
+    assert.equal(400, refused.status)
+    assert.matches("'rows[1].id' is missing", refused.body, 1, true)
     assert.equal("a_b", first.paths["/v1/query/a%20b"].post.operationId)
     assert.matches("`timeout` (504)", json.encode(first.components.schemas.Failure), 1, true)
 

@@ -793,6 +793,14 @@ describe("a transfer", function()
     assert.equal(12, offers(c)[1].meta.index) -- some of it is there
   end)
 
+  it("stays the same while offers are held, and so does the log after it", function()
+    local c = compacted_leader { holds_offers = true }
+    local index = ask_for_offer(c).meta.index
+    grow(c, 12)
+    c.a:timer_after(2 * HEARTBEAT)
+    assert.same({ index, index + 1 }, { offers(c)[1].meta.index, c.a:status().first_index })
+  end)
+
   it("waits where all of it is there: nothing is read, and nothing offered, before the follower is late", function()
     local c = compacted_leader()
     local offer = ask_for_offer(c)

@@ -4,11 +4,12 @@ local resp = require "support.resp"
 
 local M = {}
 
--- Returns { redis, ours }, a client of each, and their `redis_port` and `port`. Close it.
--- `hz` lets Redis end short waits soon.
+-- Returns { redis, ours }, a client of each, their `redis_port` and `port`, the node's `address` and its `cluster`.
+-- Close it. `hz` lets Redis end short waits soon.
 function M.start()
   local c = cluster.new { nodes = 1, redis = true, app = "examples/redis" }
   local pair = setmetatable({ redis_port = cluster.free_port(c.claims), port = c.redis_port, folder = c.folder }, {})
+  pair.cluster, pair.address = c, c:address "n1"
   local server = cluster.process("env", { "LC_ALL=C", "redis-server", "--bind", "127.0.0.1", "--port",
     tostring(pair.redis_port), "--save", "", "--hz", "500", "--dir", c.folder }, { log = c.folder .. "/redis.log" })
   getmetatable(pair).__close = function()

@@ -13,7 +13,11 @@ end
 function commands.SESSION(_, _, ctx) return ctx.session end
 function commands.LOOP(state) state.n = -1 while true do end end
 function queries.VALUE(_, args) return load("return " .. args[1])() end
-function commands.PUBLISH(_, args, ctx) ctx.publish(args[1], args[2]) return { receivers = args[1] } end
+function commands.PUBLISH(_, args, ctx)
+  ctx.publish(args[1], args[2])
+  moonclave.savepoint(function() ctx.publish(args[1], "undone"); error "no" end, tostring) -- luacheck: ignore 113
+  return { receivers = args[1] }
+end
 function commands.PUSH(state, args) table.insert(state.jobs, args[1]) return true end
 function queries.ready(state) return #state.jobs > 0 end
 function commands.TAKE(state, args)

@@ -213,7 +213,7 @@ describe("what is not a policy is refused", function()
     { "one that returns no table", "return 5", "policy.lua must return a table with admit, promote, demote" },
     { "one that returns nothing", "local x = 1", "policy.lua must return a table" },
     { "a misspelled function", "local p = {}\n\nfunction p.promot() return true end\nreturn p",
-      "policy.lua:3: a policy has no `promot`: it has admit, promote, demote, evict and prefer_leader" },
+      "policy.lua:3: a policy has no `promot`: it has admit, promote, demote, evict, replace and prefer_leader" },
     { "an unknown field", "return {\n  admit = function() return 'voter' end,\n  voters = 3,\n}",
       "policy.lua:3: a policy has no `voters`" },
     { "a list", "return { 1 }", "policy.lua:1: a policy has no `1`" },

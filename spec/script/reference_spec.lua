@@ -59,7 +59,7 @@ describe("the reference", function()
         for word in pairs(command) do
           local there, value = pcall(function() return t[word] end)
           if there and type(value) == "table" and word ~= "_G" then
-            try(word .. ".", value)
+            try(prefix .. word .. ".", value)
           elseif there and value ~= nil then
             found[prefix .. word] = true
           end
@@ -69,6 +69,7 @@ describe("the reference", function()
       try("ctx.", ctx)
       return found]], { arguments = words })
     real["ctx.due"], real["ctx.timer"] = true, true -- nil unless a timer has called
+    real["ctx.user"] = true -- nil unless a user has called
     real["ctx.denied"] = true -- nil unless the Redis port has given names
     local written = documented("fsm", { ["moonclave.context"] = "ctx" })
     for library, names in shell.read(META .. "/fsm.lua"):gmatch "\n%- (%w+): `(.-)`" do
@@ -83,12 +84,21 @@ describe("the reference", function()
     assert_same(real, documented("lua51", {}))
   end)
 
+  it("has everything in the pure modules", function()
+    assert_same(fsm.value [[
+      local set = { ["os.date"] = true, ["os.time"] = true }
+      for _, module in ipairs { "json", "base64", "sha256" } do
+        for name in pairs(require("moonclave." .. module)) do set[module .. "." .. name] = true end
+      end
+      return set]], documented("pure", {}))
+  end)
+
   it("has everything that a handler gets besides Lua", function()
     local node = api_node.new('return { routes = { ["GET /"] = function(request) ' .. WALK .. [[
       walk("cluster.", require "moonclave.cluster")
       walk("http.", require "moonclave.http")
       walk("request.", request)
-      walk("request.", getmetatable(request).__index)
+      walk("request.", { json = request.json, cookies = request.cookies }) -- its metatable gives these
       walk("session.", getmetatable(require "moonclave.cluster".session()).__index)
       return 200, table.concat(names, " ") end } }]])
     local exchange = node:request "GET /"
@@ -98,6 +108,7 @@ describe("the reference", function()
     for _, file in ipairs { "api", "cluster", "http" } do
       documented(file, { ["moonclave.request"] = "request" }, written)
     end
+    written["request.user"] = nil -- nil unless a user has called
     assert_same(set_of((node.answers[exchange].body:gsub("%S+%.__%S+", ""))), written)
   end)
 

@@ -1,5 +1,6 @@
 -- The test kit as a spec of an app uses it: clusters driven by hand.
 local merged = require "support.merged"
+local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local function kv(options)
@@ -17,6 +18,20 @@ local function others(cluster, node)
 end
 
 describe("a cluster by hand", function()
+  it("passes a user to commands, queries and live queries", function()
+    local cluster <close> = sim.cluster { app = "spec/support/inboxes", nodes = 3, seed = 7 }
+    local ann, bob = { id = "ann", admin = true }, { id = "bob" }
+    local follower = others(cluster, cluster:leader())[1]
+    assert.same(ann, cluster:propose("caller", {}, { user = ann, node = follower }))
+    assert.equal("nobody", cluster:propose "caller")
+    cluster:propose("say", { to = "bob", text = "hi" }, { user = ann })
+    assert.same({ "ann: hi" }, cluster:query("inbox", {}, { user = bob }))
+    assert.same({ "ann: hi" }, cluster:live("inbox", {}, { user = bob })())
+    assert.same({}, cluster:live("inbox", {}, { user = ann })())
+    assert.same(ann, cluster:history()[1].user)
+    assert.error_matches(function() cluster:propose("caller", {}, { user = "ann" }) end, "a user is a table")
+  end)
+
   it("answers commands and queries as the real client does", function()
     local cluster <close> = kv()
     assert.is_truthy(cluster:leader())
@@ -296,5 +311,12 @@ describe("sim.check", function()
     assert.equal(3, sums.seeds)
     assert.is_true(sums.steps > 0 and sums.requests > 0)
     assert.error_matches(function() sim.check("examples/kv", { sedes = 3 }) end, "did you mean seeds?", 1, true)
+  end)
+end)
+
+describe("the users of a sim.lua", function()
+  it("reach the app and the model, in `sim` and in `check`", function()
+    assert.matches(" 0 violations", shell.must("'%s' sim spec/support/inboxes --seeds 1", shell.program))
+    assert.matches(" 0 findings", shell.must("'%s' check spec/support/inboxes", shell.program))
   end)
 end)

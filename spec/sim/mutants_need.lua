@@ -1,5 +1,5 @@
 -- The options of sim.run that some mutants need, for mutants_spec.lua and scripts/verify/mutants/run.lua.
-local TIMED = { app = "spec/sim/timed" }
+local TIMED, TABLES = { app = "spec/sim/timed" }, { app = "spec/sim/tables" }
 
 return {
   timer_early = TIMED,
@@ -12,6 +12,11 @@ return {
   expired_read = TIMED,
   old_time_read = TIMED,
   follower_time_trusted = TIMED,
+  rows_written_twice = TABLES,
+  rows_unsynced = TABLES,
+  rows_read_early = TABLES,
+  rows_after_snapshot = TABLES,
+  select_early = { app = "spec/sim/selects" },
   committed_cut = { copies = true },
   divergence_unseen = { divergence = true },
   divergence_by_one = { divergence = true },
@@ -24,7 +29,10 @@ return {
   unsure_vote_counted = { disk = "sqlite", nodes = 3 },
   unsure_candidate_counted = { disk = "sqlite", nodes = 3 },
   old_vote_counted = { late = true },
-  rejoined_trusted = { nodes = 5 },
+  counted_prior_term = { nodes = 3, frequent = "strand_leader" },
+  lease_after_transfer = { frequent = "transfer" },
+  rejoined_trusted = { nodes = 5, frequent = "rejoin,wipe" },
+  stranger_heeded = { nodes = 5, late = true, frequent = "remove,transfer,join" },
   deploy_over_restore = { restores = true },
   deploy_not_skipped = { poison = true },
   migrate_half_kept = { machine = "lua", app = "spec/sim/app" },

@@ -7,16 +7,14 @@ local need = require "sim.mutants_need"
 local search = require "sim.search"
 
 local BUDGET = 800
--- Rare ones: Figure 8 takes three leaders, few servers rejoin at once, few strangers have a higher term.
-local LONGER = { counted_prior_term = 3000, rejoined_trusted = 3000, stranger_heeded = 3000 }
 -- Late seeds that killed these when last looked at. They are tried first, which saves minutes while they still do.
 local LIKELY = {
-  ack_not_durable = 97, clock_of_leader = 54, commit_past_append = 34, counted_prior_term = 870,
+  ack_not_durable = 97, clock_of_leader = 54, commit_past_append = 34, counted_prior_term = 120,
   deploy_not_skipped = 37, failed_write_ignored = 15, full_disk_campaigns = 44, full_disk_leads = 12,
-  keys_by_clock = 138, keys_shared = 27, lease_after_transfer = 797, lease_in_transfer = 106, no_check_quorum = 258,
+  keys_by_clock = 138, keys_shared = 28, lease_after_transfer = 75, lease_in_transfer = 106, no_check_quorum = 258,
   old_term_result = 34, old_timeout_now = 11, old_vote_counted = 34, own_promise_counted = 33, policy_believed = 194,
-  progress_kept = 565, rejoined_trusted = 1554, salt_compared = 51, session_outlives = 40,
-  settings_checked_once = 115, stale_read = 56, stranger_heeded = 918, timers_half_seen = 19,
+  progress_kept = 565, rejoined_trusted = 124, salt_compared = 51, session_outlives = 40,
+  settings_checked_once = 115, stale_read = 56, stranger_heeded = 34, timers_half_seen = 19,
   transfer_outlives_term = 16, truncate_without_conflict = 53, ungated_vote = 482, ungated_vote_request = 87,
   word_forgotten = 42,
 }
@@ -72,12 +70,17 @@ local OF_THE_STORE = { unsynced_snapshot = true } -- as those called store_...: 
 -- A seed that kills it: by any rule, or (outcome_only) by harm.
 local function kill(cpath, mutant, outcome_only)
   local options = merged({
-    first = 1, last = LONGER[mutant] or BUDGET, cpath = cpath, mutant = mutant, stop = true,
+    first = 1, last = BUDGET, cpath = cpath, mutant = mutant, stop = true,
     outcome_only = outcome_only,
   }, need[mutant])
   local likely = LIKELY[mutant]
   local first = likely and search.seeds(merged(options, { first = likely, last = likely })).violations[1] or
     search.seeds(options).violations[1]
+  if first and options.frequent then -- No other spec runs the product with these faults.
+    local alone = merged(options, { first = first.seed, last = first.seed })
+    alone.mutant = nil
+    assert.same({}, search.seeds(alone).violations)
+  end
   return first and ("seed %d %s"):format(first.seed or 0, first.invariant)
 end
 
@@ -104,7 +107,7 @@ describe("mutants #extra", function()
   for _, mutant in ipairs(names) do
     local spec = unreached[mutant] and pending or it
     if mutant:find "^store_" or OF_THE_STORE[mutant] then spec = function() end end -- those of the store: disk_spec.lua
-    spec(("%s dies within %d seeds"):format(mutant, LONGER[mutant] or BUDGET), function()
+    spec(("%s dies within %d seeds"):format(mutant, BUDGET), function()
       local rule = kill(cpath, mutant, false)
       assert.is_truthy(rule, mutant .. " survives")
       local harm = RULE_ONLY[mutant] == nil and kill(cpath, mutant, true)

@@ -58,6 +58,21 @@ describe("found by a seed #extra", function()
     assert.is_true(result.coverage.with_small_disks > 0 and result.coverage.divergences_repaired > 0)
   end)
 
+  it("a follower stored entries without applying them, and then its next snapshot no longer fitted", function()
+    local result = sim.run { seed = 2752 }
+    assert.is_true(result.ok and result.coverage.with_small_disks > 0, sim.report(result))
+  end)
+
+  it("the smallest disk had to take a new leader's whole log before any of it was known to be committed", function()
+    local result = sim.run { seed = 487, small_disks = true }
+    assert.is_true(result.ok, sim.report(result))
+  end)
+
+  it("a follower had just restored a snapshot, and was called not ready before its turn", function()
+    local result = sim.run { seed = 2390, small_disks = true }
+    assert.is_true(result.ok, sim.report(result))
+  end)
+
   it("a small disk refused a migrate, and the simulator blamed the version", function()
     local result = sim.run { seed = 2, deploys = true, machine = "lua", app = "spec/sim/app" }
     assert.is_true(result.ok and result.coverage.with_small_disks > 0, sim.report(result))

@@ -16,7 +16,7 @@ local function command(options, first, stride)
   for _, word in ipairs { "lua5.4", runner, first, options.last, stride } do words[#words + 1] = quote(word) end
   for _, name in ipairs {
     "nodes", "machine", "app", "outcome_only", "poison", "copies", "late", "divergence", "restores", "deploys", "disk",
-    "policy", "slow_links", "long_calls", "small_disks",
+    "policy", "slow_links", "long_calls", "small_disks", "frequent",
   } do
     if options[name] then words[#words + 1] = quote(name .. "=" .. tostring(options[name])) end
   end
@@ -69,7 +69,7 @@ function M.mutants_cpath()
 end
 
 -- How many seeds the specs run: MOONCLAVE_SEEDS, or 200. `scripts/test --all` runs the specs that are tagged
--- #seeds again with 2,000.
+-- #seeds with 2,000.
 function M.budget()
   local given = os.getenv "MOONCLAVE_SEEDS"
   if given then return assert(math.tointeger(given), "MOONCLAVE_SEEDS is a number") end

@@ -32,7 +32,7 @@ describe("a state that may not grow #extra", function()
     local app = assert(apps.load "examples/kv")
     local refused, done = 0, 0
     for seed = 1, SEEDS do
-      local more_refused, more_done = play(app, seed, function(options) options.state_bytes_max = 3000 + seed * 100 end)
+      local more_refused, more_done = play(app, seed, function(options) options.state_bytes_max = 1000 + seed * 30 end)
       refused, done = refused + more_refused, done + more_done
     end
     assert.is_true(refused > 50 and done > 50, ("%d refused, %d done"):format(refused, done))

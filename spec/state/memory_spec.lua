@@ -29,3 +29,20 @@ describe("an item of the kv example", function()
     end)
   end
 end)
+
+describe("state_bytes", function()
+  local function measured(shape)
+    local pipe <close> = assert(io.popen("lua5.4 scripts/bench/sizes.lua 60000 " .. shape))
+    local counted, real, snapshot = pipe:read "a":match "| (%d+) | (%d+) | (%d+) |"
+    return tonumber(counted), tonumber(real), tonumber(snapshot)
+  end
+
+  for name, shape in pairs { ["the kv example"] = 5, ["records that once were larger"] = 7 } do
+    it("is close to the real memory, and not less than a snapshot: " .. name, function()
+      local counted, real, snapshot = measured(shape)
+      assert.is_true(counted >= snapshot)
+      if require "support.shell".read "/proc/self/maps":find "asan" then return pending "the sanitizer takes memory" end
+      assert(counted > real / 1.5 and counted < real * 1.5, ("%d counted, %d real"):format(counted, real))
+    end)
+  end
+end)

@@ -222,7 +222,7 @@ describe("records", function()
       if seed <= 60 then digest = digest * 31 + result end
     end
     -- Nodes compare hashes and refuse commands by these counts, so a change here is a change of the format.
-    assert.equal("1977920275356823515", tostring(digest))
+    assert.equal("-291883243524333482", tostring(digest))
   end)
 
   it("are packed again after a change, once a snapshot no longer needs them", function()

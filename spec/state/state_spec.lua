@@ -293,16 +293,16 @@ describe("the state tree", function()
     local many, few = {}, {}
     for i = 1, 33 do many["k" .. i] = i end
     for i = 1, 32 do few["k" .. i] = i end
-    for bytes, plain in pairs {
-      [112] = {}, [136] = { true }, [112 + 3 * 24] = { 1, 2.5, false },
-      [112 + 24 + 32] = { "" }, [112 + 2 * 24 + 32 + 48] = { ("x"):rep(20), ("x"):rep(21) },
-      [112 + 64 + 72] = { a = 1 }, [112 + 64 + 2 * 72] = { [0] = 1, [7] = 1 },
-      [112 + 2 * 64 + 24 + 2 * 72] = { 1, [3] = 1, a = 1 },
-      [112 + 64 + 72 + 16 + 1024] = { [("k"):rep(17)] = ("v"):rep(1000) },
-      [2 * 112 + 24 + 24] = { { 1 } },
-      [112 + 64 + 32 * 72] = few, [112 + 64 + 33 * (72 + 40)] = many,
+    local fifteen, sixteen = {}, {}
+    for i = 1, 16 do fifteen[math.min(i, 15)], sixteen[i] = math.maxinteger, 0 end
+    for _, row in ipairs {
+      { 8, {} }, { 8 + 3 * 10, { 1, 2.5, false } }, { 8 + 15 * 10, fifteen }, { 8 + 10 + 3, { a = "bc" } },
+      { 8 + 10 + 960, { ("x"):rep(960) } }, { 224 + 24 + 961, { ("x"):rep(961) } }, { 224 + 16 * 24, sixteen },
+      { 224 + 48 + 2 * 56, { [0] = 1, [7] = 1 } }, { 224 + 2 * 48 + 24 + 2 * 56 + 1, { 1, [3] = 1, a = 1 } },
+      { 224 + 24 + 8 + 10, { { 1 } } },
+      { 224 + 48 + 32 * 56 + 87, few }, { 224 + 48 + 33 * (56 + 16) + 90, many },
     } do
-      assert.equal(bytes, weight(plain))
+      assert.equal(row[1], weight(row[2]))
     end
   end)
 
@@ -314,11 +314,11 @@ describe("the state tree", function()
       tree:root():put("list", nil)
     end
     local bytes, grown = tree:bytes()
-    assert.equal(112, bytes)
-    assert.is_true(grown >= 10 * (112 + 2 * 24))
+    assert.equal(8, bytes)
+    assert.is_true(grown >= 10 * (8 + 2 * 10))
     tree:rollback()
     tree:begin()
-    assert.same({ 2 * 112 + 64 + 72, 0 }, { tree:bytes() })
+    assert.same({ 224 + 48 + 56 + 4 + 8, 0 }, { tree:bytes() })
     tree:commit()
   end)
 

@@ -29,13 +29,15 @@ end
 
 -- Chromium with that page open, until the end of the block. It writes only to the folder, and resolves only *.test.
 -- `requests` lists the URLs that the page has asked for, `errors` its exceptions and what its policy has blocked.
-function M.open(folder, url)
+-- `detours` maps ports of *.test to the ports that Chromium connects to in their place.
+function M.open(folder, url, detours)
+  local rules = "MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
+  for port, other in pairs(detours or {}) do rules = ("MAP *.test:%d 127.0.0.1:%d, %s"):format(port, other, rules) end
   local arguments = { "-u", "LD_PRELOAD", "HOME=" .. folder, "XDG_CONFIG_HOME=" .. folder, "XDG_CACHE_HOME=" .. folder,
     "TMPDIR=.", -- it makes a socket there, whose path must be short
     "chromium", "--headless", "--disable-gpu", "--no-first-run", "--no-proxy-server", "--password-store=basic",
     "--disable-background-networking", "--disable-component-update", "--user-data-dir=" .. folder .. "/profile",
-    "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--remote-debugging-pipe",
-    "--no-startup-window" }
+    "--host-resolver-rules=" .. rules, "--remote-debugging-pipe", "--no-startup-window" }
   if uv.getuid() == 0 then arguments[#arguments + 1] = "--no-sandbox" end -- it does not start as root otherwise
   local self = setmetatable({ log = folder .. "/chromium.log", input = uv.new_pipe(), output = uv.new_pipe(), id = 0,
     session = "", timer = uv.new_timer(), requests = {}, errors = {} }, M)

@@ -19,6 +19,7 @@ local LIMIT_MS = 60000
 -- Runs `body` as a coroutine until it ends, with the loop. Raises its errors.
 function M.run(body)
   local done, ok, problem = false, nil, nil
+  uv.update_time() -- or the time since the loop last ran would count against the first timer
   M.spawn(function()
     ok, problem = xpcall(body, debug.traceback)
     done = true

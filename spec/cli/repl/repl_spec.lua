@@ -129,6 +129,7 @@ describe("Tab", function()
     arguments = { put = { "key", "value" }, cas = { "key", "expected", "value" } }, takes_table = { add = true },
     commands = { "format", "use", "quit" }, ids = function() return { "n1", "n2", "n10" } end,
     topics = function() return { "put", "transfer" } end, width = 40,
+    values_of = function(name, argument) return name == "put" and argument == "key" and { "apple" } end,
   }
   local function tab(text, cursor) return { completer.complete(context, text, cursor or #text) } end
 
@@ -141,6 +142,8 @@ describe("Tab", function()
     { "trap.x.y", nil }, { "put{ ke", "put{ key = " }, { "put{ key = 1, va", "put{ key = 1, value = " },
     { "put{ key = 1, ", "put{ key = 1, value = " }, { "put({ ", nil, "key    value\n" },
     { "put{ ", nil, "key    value\n" },
+    { 'put{ key = "a', 'put{ key = "apple"' }, { 'command.put({ key = "', 'command.put({ key = "apple"' },
+    { 'put{ key = 1, value = "a', nil },
     { "put{ key = mem", "put{ key = members(" }, { "command.pu", "command.put{" },
     { "remove\"n2", 'remove"n2"' }, { 'remove "', 'remove "n' }, { 'transfer("n1', nil, "n1   n10\n" },
     { 'help "tr', 'help "transfer"' }, { "\\us", "\\use " }, { "\\use n2", "\\use n2" },
@@ -224,7 +227,7 @@ describe("the help", function()
       end
     end
     for _, row in ipairs(help.commands) do assert.is_truthy(help.topic("\\" .. row[1])) end
-    assert.is_nil(help.topic "nothing")
+    assert.is_nil(help.topic "xyzzy")
     for _, width in ipairs { 60, 80, 100 } do
       for line in help.overview({ commands = { "put", "remove_all" }, queries = { "get" } }, width):gmatch "[^\n]+" do
         assert.is_true(#line <= width, line)
@@ -237,6 +240,13 @@ describe("the help", function()
       about = { command = { cas = "Only where it is expected." } } }
     assert.equal("cas{ key = ..., value = ... }    a command of the app\nOnly where it is expected.",
       help.topic("cas", app))
+    app.types = loadfile "lua/moonclave/arguments.lua"(function() return {} end) { cas = {
+      key = { type = "string", required = true, max = 9 },
+      value = { type = "list", items = { type = "table", fields = { n = { type = "integer", default = 1 } } } },
+    } }.types
+    assert.equal("cas{ key = string, value = list }    a command of the app\nOnly where it is expected.\n"
+      .. "  key: a string of at most 9 characters; required\n  value: a list\n  value[]: a table\n"
+      .. "  value[].n: an integer; default 1", help.topic("cas", app))
   end)
 end)
 
@@ -322,7 +332,8 @@ describe("moonclave repl", function()
       code, text, complaint = run { address, "-e", "1", "-e", "foo()", "-e", "2" }
       assert.equal(1, code)
       assert.equal("1\n", text)
-      assert.equal("moonclave: repl: attempt to call a nil value (global 'foo')\n  1 | foo()\n", complaint)
+      assert.equal('moonclave: repl: there is no name foo: assign it first, or write "foo" if it is a text\n' ..
+        "  1 | foo()\n", complaint)
     end)
 
     it("says what went wrong, and the line that matters", function()
@@ -344,7 +355,7 @@ describe("moonclave repl", function()
         { { "\\use n2", "config{ trailing_entries = 7 }" },
           "unconfirmed: trailing_entries becomes 7 on n2 only, until it restarts" },
         { { 'on("n9", status)' }, "there is no node n9: the members are n1, n2, n3" },
-        { { 'help "nothing"' }, 'there is no help about "nothing"' },
+        { { 'help "xyzzy"' }, 'there is no help about "xyzzy"' },
         { { 'call "no/such"' }, "this node does not know `no/such`" },
         { { "inside '1'" }, "no control socket is attached" },
         { { "\\watch 1 members()" }, "\\watch needs a terminal" },
@@ -374,7 +385,8 @@ describe("moonclave repl", function()
       -- Each row has an input, and the right form that the error shows.
       for _, row in ipairs {
         { 'get "a"', 'get takes one table: get{ key = "a" }' },
-        { "get(greeting)", "get takes one table: get{ key = string }" },
+        { "get(greeting)", 'write "greeting" if it is a text' },
+        { "get(nil)", "get takes one table: get{ key = string }" },
         { 'put("a", 1)', "put takes one table: put{ key = ..., value = ... }" },
         { 'put{ "a", "1" }', "put takes one table: put{ key = ..., value = ... }" },
         { 'put({ key = "a", value = "1" }, 5)', "put takes one table" },
@@ -433,8 +445,8 @@ error "not reached"
       assert.equal(4, #lines)
       assert.matches('^%[{"address":"127.0.0.1:%d+",.*"id":"n1",', lines[1])
       assert.same({ '[1,null,"x"]', "null", "[]" }, { lines[2], lines[3], lines[4] })
-      assert.equal('{"error":{"code":"lua_error","line":1,"message":"attempt to call a nil value (global \'foo\')"}}\n',
-        complaint)
+      assert.equal('{"error":{"code":"lua_error","line":1,"message":"there is no name foo: assign it first, or ' ..
+        'write \\"foo\\" if it is a text"}}\n', complaint)
       complaint = select(3, run { address, "--json", "-e", 'delete{ key = "none" }' })
       assert.equal('{"error":{"code":"not_found","message":"there is no such key"}}\n',
         (complaint:gsub(',"rejected":%a+', "")))
@@ -531,7 +543,8 @@ error "not reached"
         'for k, v in range(state.items, { prefix = "k", from = "k2", limit = 2 }) do print(k, v.value) end', "-e",
         'for k in range(state.items, { to = "k9", reverse = true, limit = 1 }) do print(k) end', "-e",
         "n = 0; for key in pairs(state.items) do n = n + 1 end", "-e", "n == count(state.items)", "-e", "#members()",
-        "-e", "tostring(state.items.k1)", "-e", "state.items.none, io, os.execute", "-e", "next(state) ~= nil" }
+        "-e", "tostring(state.items.k1)", "-e", "state.items.none, rawget(_G, 'io'), os.execute", "-e",
+        "next(state) ~= nil" }
       assert.equal("", complaint)
       assert.equal(0, code)
       assert.equal("n2\nvvv\ntrue\ntable\n0\nk2\tvv\nk3\tvvv\nk9\ntrue\n3\nstate.items.k1 (2 keys)\n" ..
@@ -595,6 +608,7 @@ error "not reached"
     it("gives Lua's own results there from the functions that can be interrupted", function()
       for _, text in ipairs {
         "return #(''):rep(3e6) .. #('ab'):rep(2500, ',') .. ('ab'):rep(2001, ','):sub(-7)",
+        "return #('%q'):format(('\\0'):rep(1 << 20))", -- One call takes longer than the limit, and ends.
         "local t = {} for i = 1, 3000 do t[i] = i * 7919 % 3001 end table.sort(t) table.insert(t, 2, 'x') " ..
           "table.insert(t, table.remove(t, 1)) table.move(t, 1, 2500, 3) return table.concat(t, ' ')",
         "local t = { 'a', 'c', 'b' } table.sort(t, function(a, b) return a > b end) return table.concat(t)",
@@ -602,7 +616,8 @@ error "not reached"
         "return select(2, xpcall(error, string.upper, 'x')) .. coroutine.wrap(coroutine.yield)('y')",
         "return load 'return 1'()",
       } do
-        assert.equal(load(text)() .. "\n", (expect.exit(0, run { data, "-e", text })))
+        local code, output, complaint = run { data, "-e", text }
+        assert.same({ 0, load(text)() .. "\n" }, { code, output }, complaint)
       end
       assert.equal("0\n", (expect.exit(0, run { data, "-e", "#(''):rep(1e15)" })))
     end)

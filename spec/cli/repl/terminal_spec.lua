@@ -125,7 +125,7 @@ n1 leader t1 #3>]]
     screen:type "memers()\n"
     shows [[
 n1 leader t1 #3> memers()
-error: attempt to call a nil value (global 'memers'): did you mean members?
+error: there is no name memers: did you mean members?
   1 | memers()
 n1 leader t1 #3>]]
     screen:type 'delete{ key = "none" }\n'
@@ -363,6 +363,36 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     assert.matches("revision", (ask(screen, 'put{ key = "ä", value = "日ö" }')))
     assert.matches('\n"日ö"', (ask(screen, 'get{ key = "ä" }.value')))
     assert.matches("dry run: nothing was sent", (ask(screen, 'deploy("examples/counter", { dry_run = true })')))
+  end)
+
+  cluster.it("lists, signals, cancels and retries workflows", function()
+    cluster.in_folder(function(app)
+      cluster.write_file(app .. "/fsm.lua", require "support.flows_app")
+      local c <close> = cluster.started { nodes = 1, app = app }
+      local screen <close> = open(c, { columns = 100 })
+      local function shows(input, pattern)
+        screen:type(input .. "\n")
+        screen:expect(pattern .. ".*\n" .. PROMPT .. "$")
+      end
+      shows('flows.start{ id = "\\27[2J", name = "trip" }', 'status = "running"')
+      shows("flows.list{ limit = 2 }", 'waits at\n\\27%[2J +trip +running +fsm.lua:4  flow:all [^\n]*"hotel"[^\n]*\n'
+        .. ' +fsm.lua:5  function%(%) flow:sleep[^\n]*\na01 +ask +running +fsm.lua:9  local answer = [^\n]*\n'
+        .. 'next page: flows.list{ after = "a01", limit = 2 }')
+      screen:type 'flows.signal{ name = "answer", value = {}, id = "a6'
+      cluster.eventually("Tab completes", function() -- which asks the node, and waits half a second at most
+        screen:keys "Tab"
+        return screen:text():find 'id = "a60"$' ~= nil, screen:text()
+      end)
+      shows("}", 'status = "parked"')
+      shows('flows.get{ id = "a60" }', "\nproblem +fsm.lua:10: attempt to index[^\n]*\n +fsm.lua:10\n.*"
+        .. "\n1 +now +%- +done +%d+\n2 +wait +answer +done")
+      shows('flows.cancel{ id = "a01" }.status', '\n"cancelled"')
+      shows('flows.retry{ id = "a01" }.status', '\n"running"')
+      shows("flows.cancel", "force = boolean, id = string.*\nStops a workflow")
+      shows('help "flows"', 'flows.retry{ id = "w1" }')
+      screen:type "live flows.counts{}\n"
+      screen:expect "parked = 1"
+    end)
   end)
 
   cluster.it("goes within a node, and says when none answers", function()

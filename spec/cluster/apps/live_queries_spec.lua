@@ -1,9 +1,9 @@
 -- Live queries over real connections. spec/sim/live_spec.lua has read sets and pacing.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
+local open = require("support.streams").open
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
-local uv = require "luv"
 
 local A = "/v1/query/get?key=a"
 local FAST = { "--heartbeat-ms=20", "--election-timeout-ms=300" }
@@ -14,25 +14,6 @@ end
 
 local function metric(c, name)
   return tonumber(c:http("n1", "GET", "/metrics").body:match("\nmoonclave_" .. name .. " (%d+)"))
-end
-
-local Stream = { __close = function(self) self.socket:close() end }
-Stream.__index = Stream
-
-function Stream:read()
-  self.socket:read_start(function(_, bytes) self.text = self.text .. (bytes or "<end>"):gsub("~+", "") end)
-end
-
-function Stream:sees(pattern)
-  return cluster.eventually("the stream has " .. pattern, function() return self.text:match(pattern), self.text end)
-end
-
-local function open(c, name, path, header)
-  local stream = setmetatable({ socket = uv.new_tcp(), text = "" }, Stream)
-  assert.is_nil(cluster.await(function(done) stream.socket:connect("127.0.0.1", c.nodes[name].http_port, done) end))
-  stream.socket:write(("GET %s HTTP/1.1\r\nhost: localhost\r\n%s\r\n"):format(path, header and header .. "\r\n" or ""))
-  stream:read()
-  return stream
 end
 
 -- A copy of the kv example with another api.lua.

@@ -81,3 +81,21 @@ describe("a client whose cluster advertises the address of another one", functio
     assert.matches("does not belong to a cluster yet", err.message)
   end)
 end)
+
+describe("a founder that has lost its data and started a second cluster", function()
+  cluster.it("reports a member of the first one that calls it", function()
+    local c <close> = cluster.started { nodes = 1 }
+    c:join("n2", "n1")
+    cluster.eventually("n2 has joined", function() return c:ready "n2", c:log "n2" end)
+    c:kill("n1", "n2")
+    cluster.remove(c.nodes.n1.data)
+    c:start "n1"
+    local function health() return select(2, cluster.moonclave("health", "--addr", c:address "n1")) end
+    assert.not_matches("another cluster", health())
+    c:launch "n2"
+    cluster.eventually("n1 reports n2", function()
+      local text = health()
+      return text:find("a node of another cluster, at " .. c:address "n2", 1, true), text
+    end)
+  end)
+end)

@@ -85,10 +85,12 @@ describe("the data survives new addresses of all nodes", function()
     assert.same({ "Parallel", true }, { set.spec.podManagementPolicy, names.spec.publishNotReadyAddresses })
     assert.equal(names.metadata.name, set.spec.serviceName)
     local container, nodes = set.spec.template.spec.containers[1], {}
+    local domain = container.env[4].value:gsub("%$%(NAMESPACE%)", "shop")
+    assert.equal(set.spec.serviceName .. ".shop.svc.cluster.local", domain)
     for i = 1, set.spec.replicas do
       local pod = set.metadata.name .. "-" .. i - 1
-      nodes[i] = { name = pod .. "." .. set.spec.serviceName, image = container.image,
-        line = "moonclave " .. table.concat(container.args, " "):gsub("%$%(POD%)", pod),
+      nodes[i] = { name = pod .. "." .. domain, image = container.image,
+        line = "moonclave " .. table.concat(container.args, " "):gsub("%$%((%u+)%)", { POD = pod, DOMAIN = domain }),
         secret = container.env[2].value, volume = container.volumeMounts[1].mountPath }
     end
     survives(nodes, "moonclave secret >/secret/cluster.secret", { "moonclave secret", "kubectl exec" })

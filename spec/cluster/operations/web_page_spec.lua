@@ -5,26 +5,30 @@ local secret = require "moonclave.secret"
 local shell = require "support.shell"
 
 local APP = [[
-local fsm = { commands = {}, queries = {}, arguments = { get = { key = "string" } } }
+local fsm = { commands = {}, queries = {}, arguments = { get = {
+  key = { type = "string", required = true, max = 9 }, view = { type = "string", one_of = { "a", "b" }, default = "b" },
+} } }
+fsm.sql = { tables = { notes = { columns = { text = "string", n = "integer?" }, key = { "text" } } } }
 function fsm.init()
   local state = { items = {}, long = {}, odd = { [1] = 1.0, [math.maxinteger] = { "far" }, ["\255"] = { "raw" } } }
   for i = 1, 120 do state.items[("k%03d"):format(i)], state.long[i] = { n = i }, ("x"):rep(5000) end
   return state
 end
 -- Stores <img src=//evil.test/about>.
-function fsm.commands.put(state, command)
+function fsm.commands.put(state, command, ctx)
   if not (command.key and command.value) then return nil, { code = "empty", message = command.key } end
   state.items[command.key] = command.value
+  ctx.sql.put("notes", { text = command.key })
 end
 function fsm.queries.get(state, query) return state.items[query.key] end
 return fsm
 ]]
 local EVIL = "<img src=//evil.test/data>"
 
-local function with_cluster(nodes, body)
+local function with_cluster(nodes, body, app)
   cluster.in_folder(function(folder)
     local file = folder .. "/secret"
-    cluster.write_file(folder .. "/app.lua", APP)
+    cluster.write_file(folder .. "/app.lua", app or APP)
     cluster.write_file(file, secret.make() .. "\n")
     shell.must("chmod 600 '%s'", file)
     local function token(role) return assert(secret.token(file, role, role, 4102444800)) end
@@ -39,7 +43,9 @@ describe("POST /v1/state", function()
   cluster.it("gives a table in pages of limited size", function()
     with_cluster(1, function(c)
       local function ask(body) return c:http("n1", "POST", "/v1/state", body) end
-      local function items(body) return ask(body).body:match '"items":(.*)}$' end
+      local function items(body) return ask(body).body:gsub(',"size":%d+', ""):match '"items":(.*)}$' end
+      local size = 224 + 48 + 120 * (56 + 16 + 4 + 8 + 10 + 1) -- src/state/internal.h
+      assert.matches(('{"count":120,"key":"items","size":%d}'):format(size), ask().body, 1, true)
       assert.matches('[{"count":120,"key":"items"},{"count":120,"key":"long"},', items(), 1, true)
       assert.equal('[{"count":1,"key":"k008","value":{"n":8}}],"more":true',
         items '{"path":["items"],"after":"k007","limit":1}')
@@ -52,7 +58,7 @@ describe("POST /v1/state", function()
       for _, body in ipairs { '{"path":["none","x"]}', '{"path":["long",1]}' } do
         assert.equal(404, ask(body).status, body)
       end
-      for _, body in ipairs { "1", '{"limit":0}', '{"limit":501}', '{"path":"a"}', '{"path":[1.5]}', '{"to":1}' } do
+      for _, body in ipairs { "1", '{"limit":0}', '{"limit":501}', '{"path":"a"}', '{"path":[1.5]}', '{"until":1}' } do
         assert.equal(400, ask(body).status, body)
       end
     end)
@@ -97,6 +103,7 @@ describe("the page #extra", function()
       enter(token "read")
       page:sees("#health", "3 of 3 voters")
       page:sees("#members", "^n1 %D* 0 Manage n2 %D* 0 Manage n3 %D* 0") -- only the leader knows all lags
+      page:sees("#tables", "^long 120 6%d%d kB items 120 ")
       fits()
       page:choose "State"
       page:sees("#range", "needs a token with the role operate")
@@ -104,7 +111,7 @@ describe("the page #extra", function()
       page:sees("#login", "needs a token")
       enter(token "operate")
 
-      page:sees("#items", "items table with 120 keys")
+      page:sees("#items", "items table with 120 keys 11.7 kB")
       page:choose "odd"
       page:sees("#items", "^1 1%.0 9223372036854775807")
       page:choose "9223372036854775807"
@@ -133,8 +140,21 @@ describe("the page #extra", function()
       enter "k11"
       page:sees("#range", "^1–10 with this prefix")
 
+      page:choose "SQL"
+      page:sees("#declared", "notes")
+      page:choose "notes"
+      page:sees("#found", ("^text n _index _number %s NULL %%d+ 1$"):format(EVIL))
+      fits()
+      page:reach "Statement"
+      page:type " nonsense"
+      page:choose "Run"
+      page:sees("#selected", "syntax error")
+
+      page:choose "Workflows"
+      page:sees("#trouble", "The app uses no workflows")
+
       page:go(site .. "#/app/query/get")
-      page:sees("#call", "key string")
+      page:sees("#call", "key string of at most 9 characters, required view string %(b%) a b")
       page:reach "key"
       page:type "k001"
       page:choose "Watch"
@@ -145,6 +165,7 @@ describe("the page #extra", function()
       page:choose "Overview"
       page:sees("#health", "^Degraded 2 of 3 voters")
       page:sees("#members", leader .. " No answer")
+      page:sees("#calls", "put command [3-9] 0 [%d.]+ %S+s")
       page:sees("#elections", c:leader(leader) .. " leads.*" .. leader .. " leads")
       cluster.eventually("both charts have values", function()
         put(1)
@@ -174,6 +195,38 @@ describe("the page #extra", function()
       assert.is_true(#page.requests > 20)
       for _, url in ipairs(page.requests) do assert.equal(site, url:sub(1, #site)) end
     end)
+  end)
+
+  cluster.it("lists workflows with the lines at which they wait, and shows why one is parked", function()
+    with_cluster(1, function(c, token)
+      local page <close> = browser.open(c.folder, ("http://127.0.0.1:%d/#/workflows"):format(c.nodes.n1.http_port))
+      local function send(name, body) assert.equal(200, c:http("n1", "POST", "/v1/command/" .. name, body).status) end
+      local function fits() assert.equal("true", page:eval "document.documentElement.scrollWidth <= innerWidth") end
+      c:leader()
+      assert.not_matches("upper", c:http("n1", "GET", "/v1/app").body) -- the other lines are not given away
+      page:resize(360, 640)
+      page:sees("#login", "needs a token")
+      page:type(token "read")
+      page:press "Enter"
+      page:sees("#runs", '^a01 running local answer = flow:wait%("answer"%) %-%- <img src=//evil.test/line> fsm.lua:9 ')
+      fits()
+      page:choose "Next"
+      page:sees("#runs", "^a51 ")
+
+      send("flows.start", ('{"id":"%s","name":"ask"}'):format(EVIL))
+      send("flows.signal", ('{"id":"%s","name":"answer","value":{}}'):format(EVIL))
+      page:sees("#statuses", "^all 61 running 60 undoing 0 parked 1 ")
+      page:choose "parked"
+      page:sees("#runs", ("^%s parked fsm.lua:10: attempt to index a nil value %%(field 'text'%%)$"):format(EVIL))
+      page:choose(EVIL)
+      page:sees("#run", "%(field 'text'%) fsm.lua:10 .* 1 now done 2 wait \"answer\" done$")
+      fits()
+      page:choose "Retry"
+      page:sees("#call", "needs a token with the role write.*\"id\":\"" .. EVIL)
+
+      assert.same({}, page.errors)
+      for _, url in ipairs(page.requests) do assert.not_matches("evil", url:match "^[^#]*") end
+    end, require "support.flows_app")
   end)
 
   cluster.it("adds, demotes and promotes a node", function()

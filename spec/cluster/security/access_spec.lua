@@ -63,7 +63,12 @@ local function with_app(fields, body, nodes)
       return answer.status, answer.body
     end
     c.headers = { authorization = "Bearer " .. token "read" }
-    c:start()
+    c:launch()
+    for _, name in ipairs(c.names) do -- a node whose api.lua does not load never becomes ready
+      cluster.eventually(name .. " serves", function()
+        return c:ready(name) or c:log(name):find "routes are not served" and ask("admin", "GET", "/v1/query/get") == 200
+      end)
+    end
     body(c, ask, token, file)
     cluster.remove(folder)
   end)
@@ -100,9 +105,14 @@ describe("an app", function()
   end)
 
   it("stays closed where its api.lua does not load", function()
-    with_app("start = function() error 'no module' end,", function(_, ask)
+    with_app("start = function() error 'no module' end,", function(c, ask)
       assert.matches("api.lua does not load", select(2, ask("write", "POST", "/v1/command/wipe", "{}")), 1, true)
       assert.equal(200, (ask("admin", "POST", "/v1/command/wipe", "{}")))
+      assert.equal(503, (ask(nil, "GET", "/readyz")))
+      -- A visitor and a user are sent to another node.
+      local user = c:http("n1", "POST", "/v1/command/wipe", "{}", { headers = { cookie = "session=ann" } })
+      assert.same({ 503, 503 }, { user.status, (ask(nil, "GET", "/who")) })
+      assert.matches("api.lua does not load", user.body, 1, true)
     end)
   end)
 
@@ -121,8 +131,10 @@ describe("an app", function()
       for _, path in ipairs { "/v1/command/wipe", "/v1/query/audit", "/v1/snapshot" } do
         assert.matches("has not caught up since its start", select(2, ask("operate", "POST", path, "{}")), 1, true)
       end
+      assert.equal(503, (ask(nil, "GET", "/who"))) -- the route may be public
       c:start "n2"
       cluster.eventually("n1 is ready", function() return c:ready "n1" end)
+      assert.equal(401, (ask(nil, "GET", "/who")))
       assert.equal(403, (ask("operate", "POST", "/v1/command/wipe", "{}")))
     end, 2)
   end)
@@ -163,6 +175,8 @@ describe("a lower role", function()
           local status, text = ask(role or nil, "POST", path)
           assert.same({ wanted, "command_failed" }, { status, text:match '"code":"(.-)"' })
           assert.is_nil(text:find "private" or text:find "fsm%.lua" or text:find "traceback", text)
+          local line = ("id %s: [^\n]*the value is private"):format(text:match '"id":"(%x+)"')
+          cluster.eventually("the log has the error's id", function() return c:log "n1":find(line) end)
         end
         assert.matches("the value is private.*traceback", select(2, ask("operate", "POST", path)))
       end

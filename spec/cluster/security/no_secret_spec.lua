@@ -74,6 +74,16 @@ describe("a node without a secret", function()
     assert.matches("is not a name of this node", select(2, curl("/v1/status", "Host: evil.example")))
   end)
 
+  cluster.it("answers probes under any name, and other requests under the names of --http-origins", function()
+    for _, path in ipairs { "/healthz", "/readyz" } do
+      assert.are.equal("200", (curl(path, "Host: upstream")))
+      assert.are.equal("403", (curl(path, "Host: upstream", "-XPOST")))
+    end
+    assert.are.equal("200", (curl("/v1/status", "Host: shop.example")))
+    assert.are.equal("403", (curl("/v1/status", "Host: shop.example:9091")))
+    assert.are.equal("403", (curl("/v1/status", "Host: shop.example", "Origin: https://evil.example")))
+  end)
+
   cluster.it("serves web pages of the sites that it is started with, and lets them read", function()
     for _, origin in ipairs { "https://shop.example", "http://localhost:3000" } do
       local status, text = curl("/v1/status", "-i", "Origin: " .. origin, "Sec-Fetch-Site: cross-site")
@@ -103,6 +113,9 @@ describe("a node without a secret", function()
     assert.is_false(warns(cluster.execute(cluster.program, { "repair", "doctor", data })))
     shell.must("chmod -R go+rX '%s'", data)
     assert.is_true(warns(cluster.execute(cluster.program, { "repair", "doctor", data })))
+    shell.must("chmod 2770 '%s'", data) -- as Kubernetes shares a volume with its fsGroup
+    assert.is_false(warns(cluster.execute(cluster.program, { "repair", "doctor", data })))
+    shell.must("chmod o+rx '%s'", data)
     c:launch()
     cluster.eventually("health warns", function() return warns(curl "/v1/health") end)
     shell.must("chmod 700 '%s'", data)

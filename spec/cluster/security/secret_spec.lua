@@ -16,8 +16,9 @@ local RANK = { anybody = 0, read = 1, write = 2, operate = 3, admin = 4 }
 -- end in "/": none of them does any harm where the role is enough.
 local OPERATIONS = {
   { "write", "command/", "POST", "/v1/command/", name = "none" },
+  { "operate", "query/$sql", "POST", "/v1/sql" },
   { "read", "query/", "GET, HEAD, POST", "/v1/query/", name = "none" },
-  { "read", "live/" },
+  { "read", "live/", "POST", "/v1/live" },
   { "write", "session/open", "POST", "/v1/sessions" },
   { "write", "session/renew", "POST", "/v1/sessions/", name = "999" },
   { "write", "session/close", "DELETE", "/v1/sessions/", name = "999" },
@@ -34,17 +35,23 @@ local OPERATIONS = {
   { "admin", "admin/revoke", "POST", "/v1/admin/revoke" },
   { "admin", "admin/rewind", "POST", "/v1/admin/rewind" },
   { "admin", "admin/skip", "POST", "/v1/admin/skip" },
+  { "admin", "admin/tables", "POST", "/v1/admin/tables" },
   { "operate", "admin/", "POST", "/v1/admin/", name = "none" },
   { "read", "status", "GET, HEAD", "/v1/status" },
   { "read", "health", "GET, HEAD", "/v1/health" },
   { "read", "app", "GET, HEAD", "/v1/app" },
+  { "read", "app/stats", "GET, HEAD", "/v1/app/stats" },
   { "operate", "log/commands" },
   { "read", "events", "GET", "/v1/events" },
-  { "read", nil, "GET, HEAD", "/v1/overview" },
-  { "operate", nil, "POST", "/v1/state" },
+  { "read", "cluster/overview", "GET, HEAD", "/v1/overview" },
+  { "operate", "state/page", "POST", "/v1/state" },
+  { "admin", "state/import" },
   { "operate", "backup/open", "GET", "/v1/backup" },
   { "operate", "backup/read" },
   { "operate", "backup/history" },
+  { "operate", "backup/log" },
+  { "operate", "backup/archived" },
+  { "admin", "secret/", name = "PAY_KEY" },
   { "admin", "console/eval" },
   { "admin", "console/cancel" },
   { "read", nil, "GET, HEAD", "/v1/openapi.json" },
@@ -52,6 +59,7 @@ local OPERATIONS = {
   { "anybody", "cluster/expect" },
   { "anybody", nil, "GET, HEAD", "/healthz" },
   { "anybody", nil, "GET, HEAD", "/readyz" },
+  { "anybody", nil, "GET, HEAD", "/readyz/voter" },
   { "read", nil, "GET, HEAD", "/metrics" },
 }
 
@@ -226,6 +234,31 @@ describe("a cluster with a secret", function()
       for _, row in ipairs(OPERATIONS) do
         for verb in (row[3] or ""):gmatch "%u+" do check(role, row, verb) end
       end
+    end
+  end)
+
+  cluster.it("gives users only the names that are open to them, and no client the internal ones", function()
+    local app <close> = cluster.new { nodes = 1, app = uv.cwd() .. "/spec/support/inboxes",
+      flags = { "--secret-file=" .. secrets } }
+    app.headers = c.headers
+    app:start()
+    local function status(role, verb, target, body)
+      local options = role == "anybody" and { headers = {} } or bearer(role == "user" and "ann" or token(role))
+      return assert(app:http("n1", verb, target, body, options)).status
+    end
+    for _, row in ipairs(OPERATIONS) do
+      for verb in (row[3] or ""):gmatch "%u+" do
+        local wanted = row[1] == "anybody" and 200 or row.name == "none" and RANK[row[1]] <= RANK.write and 403
+          or row[4] == "/v1/sql" and 403 or row[4] == "/v1/live" and 400 or 401
+        assert.equal(wanted, status("user", verb, row[4] .. (row.name or ""), row.body), verb .. " " .. row[4])
+      end
+    end
+    for role, wanted in pairs { -- a query and a command for users, an internal command, an ordinary query
+      anybody = { 401, 401, 401, 401 }, user = { 200, 200, 403, 403 }, read = { 200, 403, 403, 200 },
+      write = { 200, 200, 403, 200 }, operate = { 200, 200, 403, 200 }, admin = { 200, 200, 403, 200 },
+    } do
+      assert.same(wanted, { status(role, "GET", "/v1/query/me"), status(role, "POST", "/v1/command/caller"),
+        status(role, "POST", "/v1/command/sweep"), status(role, "GET", "/v1/query/get?key=a") }, role)
     end
   end)
 end)

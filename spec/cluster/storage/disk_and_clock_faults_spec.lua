@@ -302,6 +302,8 @@ return fsm
       local before = assert(client:query("get", ""))
       assert.near(os.time() * 1000, before.time, DAY_MS / 100)
       assert.near(DAY_MS / 2, client:query("get", "before").left, DAY_MS / 100)
+      local exported = tonumber(run "export":match '"before"%],"expires":(%d+)}')
+      assert.near(os.time() * 1000 + DAY_MS / 2, exported, DAY_MS / 100)
       cluster.eventually("the timer fires", function() return client:query("get", "").ticks > before.ticks + 1 end)
       assert.near(0, client:query("get", "").late, DAY_MS / 100)
       client:propose("keep", { key = "after", at = os.time() * 1000 + DAY_MS // 4 })

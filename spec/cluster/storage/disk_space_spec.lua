@@ -199,4 +199,40 @@ describe("on small disks", function()
     backs_up(c, "n1")
     never_full(c)
   end)
+
+  cluster.it("rows are refused before the disk is full, and none is lost when it is #extra", function()
+    local app = cluster.folder()
+    finally(function() cluster.remove(app) end)
+    cluster.write_file(app .. "/fsm.lua", [[
+      local fsm = { commands = {}, queries = {}, init = function() return { n = 0 } end }
+      fsm.sql = { tables = { t = { columns = { n = "integer", text = "string" }, key = { "n" } } },
+        queries = { rows = "SELECT count(*) AS n FROM t" } }
+      function fsm.commands.add(state, _, ctx)
+        state.n = state.n + 1
+        ctx.sql.put("t", { n = state.n, text = ("x"):rep(200000) })
+        return state.n
+      end
+      function fsm.commands.clear(state, _, ctx) state.n = 0 ctx.sql.delete("t", {}, { from = 1 }) end
+      return fsm]])
+    local c <close> = on_disks({ 150 }, app)
+    local count
+    local function post(name) return assert(c:http("n1", "POST", "/v1/command/" .. name, "{}")) end
+    local function add_until_refused()
+      local answer = post "add"
+      while answer.status == 200 do count, answer = answer.body:match "%d+", post "add" end
+      return answer.body
+    end
+    local function has_all_rows() assert.matches('"n":' .. count .. "}", c:http("n1", "GET", "/v1/query/rows").body) end
+    assert.matches('"state_full"', add_until_refused())
+    has_all_rows()
+    assert.equal(200, post "clear".status)
+    cluster.eventually("rows are taken again", function() return post "add".status == 200 end)
+
+    local other = folder(c, "n1") .. "/other"
+    os.execute("cat /dev/zero 2>/dev/null >" .. other)
+    assert.matches("disk", add_until_refused())
+    os.remove(other)
+    count = cluster.eventually("the node goes on", function() return post "add".body:match "^%d+" end)
+    has_all_rows()
+  end)
 end)

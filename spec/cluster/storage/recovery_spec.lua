@@ -154,6 +154,14 @@ describe("an entry that crashes every process", function()
     c:start()
     local function count() return assert(c:http("n1", "POST", "/v1/command/count", "{}")).body end
     assert.are.equal("1", count())
+    local archive = c.folder .. "/archive"
+    local archiver = cluster.process(cluster.program, { "backup", "--follow", archive, "--addr", c:address "n1" },
+      { log = archive .. ".log" })
+    local _ <close> = setmetatable({}, { __close = function()
+      cluster.signal(archiver, "sigkill")
+      cluster.wait(archiver)
+    end })
+    cluster.eventually("an archive begins", function() return cluster.read_file(archiver.log):find "snapshot at" end)
     cluster.spawn(function() c:http("n1", "POST", "/v1/command/burn", "{}") end)
     -- It answers nobody while it burns; the page says which entry it is at.
     local page = c.nodes.n1.data .. "/applying"
@@ -201,5 +209,12 @@ describe("an entry that crashes every process", function()
     c:kill "n1"
     c:start "n1"
     assert.are.equal("3", count())
+    cluster.eventually("the archive has the skip, without which a replay would never end", function()
+      return select(2, cluster.execute("ls", { archive })):find "%.skip", cluster.read_file(archiver.log)
+    end)
+    cluster.eventually("a restore from the archive skips it, too", function()
+      local _, restored = run("restore", archive, "--to=latest", "--verify")
+      return restored:find("hash " .. c:status("n1"):match '"state_hash":"(%x+)"'), restored
+    end)
   end)
 end)

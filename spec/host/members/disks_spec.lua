@@ -96,3 +96,70 @@ describe("a requested snapshot that does not fit", function()
   it("waits for space that is being freed", function() assert.equal("ok", outcome(1 << 30)) end)
   it("is refused if no space comes", function() assert.equal("disk_full", outcome(60000)) end)
 end)
+
+describe("a node with a large disk", function()
+  it("takes a snapshot before its log outgrows the smallest disk of a voter", function()
+    local w <close> = world.cluster { disk_bytes = 1 << 30, settings = { snapshot_log_bytes = 1 << 40 } }
+    w.n3.disk_bytes = 100000
+    w:advance(1500)
+    support.write(w, 4, 10000)
+    w:advance(100)
+    assert.is_nil(next(w.n1.disk.snapshots))
+    support.write(w, 1, 10000)
+    w:advance(100)
+    assert.is_not_nil(next(w.n1.disk.snapshots))
+  end)
+end)
+
+describe("a node whose next snapshot does not fit beside its log", function()
+  it("reports that it needs a larger disk, and takes the snapshot when it has got what it asks for", function()
+    local w <close> = world.cluster { disk_bytes = 1 << 30 }
+    support.write(w, 5, 10000)
+    w.n3.disk_bytes = 60000
+    for _ = 1, 5 do
+      w:advance(3000)
+      if next(w.n3.disk.snapshots) then break end
+      local needed, size = w.n3.host:disk_limit()
+      assert.is_true(needed > size, ("the node asks for %d bytes, and has %d"):format(needed, size))
+      w.n3.disk_bytes = needed
+    end
+    assert.is_true(w.n3.disk_bytes > 60000)
+    assert.is_not_nil(next(w.n3.disk.snapshots))
+  end)
+end)
+
+describe("a requested snapshot on a disk that holds only two", function()
+  it("waits until the older one is deleted, however long the disk takes", function()
+    local w <close> = world.elected { nodes = 1, disk_bytes = 1 << 30, settings = support.NEVER }
+    support.write(w, 10, 10000)
+    assert.equal("ok", (w.n1:run_admin "snapshot"))
+    w.n1.disk_bytes = 260000
+    support.write(w, 1)
+    w:advance(2000)
+    local work, slow, withheld = w.n1.work, "finish", {}
+    function w.n1.work(node)
+      for i = #node.jobs, 1, -1 do
+        if slow == "all" or node.jobs[i].kind == slow then table.insert(withheld, 1, table.remove(node.jobs, i)) end
+      end
+      return work(node)
+    end
+    local function release()
+      w.n1.jobs = table.move(w.n1.jobs, 1, #w.n1.jobs, #withheld + 1, withheld)
+      withheld = {}
+      work(w.n1)
+    end
+
+    local first = w.n1:admin "snapshot"
+    support.write(w, 1)
+    local second = w.n1:admin "snapshot"
+    w:advance(5000)
+    slow = "all"
+    release()
+    w:advance(5000)
+    assert.equal("ok", (w.n1:reply_to(first)))
+    slow = nil
+    release()
+    w:advance(5000)
+    assert.equal("ok", (w.n1:reply_to(second)))
+  end)
+end)

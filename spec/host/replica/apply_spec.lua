@@ -317,6 +317,26 @@ describe("after an entry that took long", function()
   end)
 end)
 
+describe("small entries that are slow to apply", function()
+  -- Returns the number of snapshots after each of ten commands that take a second.
+  local function snapshots(log_bytes)
+    local w <close> = world.lone { apply_slice_us = 1000, settings = { snapshot_log_bytes = log_bytes } }
+    local taken = {}
+    w.n1.on_apply = function() w.now = w.now + 1000000 end
+    for i = 1, 10 do
+      w.n1:submit "slow"
+      w:settle()
+      taken[i] = w.n1.host:status().snapshot.taken
+    end
+    return table.concat(taken)
+  end
+
+  it("make a snapshot due, so that a start does not repeat them", function()
+    assert.same({ "0001111222", "0000011111", "0000000000" }, { snapshots(1000000), snapshots(96000000),
+      snapshots(1 << 40) })
+  end)
+end)
+
 describe("an entry that this program cannot apply", function()
   -- Starts a lone voter whose log holds, from `index` on, one entry of this type and payload.
   local function start_with(index, type, payload)

@@ -189,3 +189,24 @@ describe("a backup of a node", function()
     assert.equal(formats.meta_encode(w.n1.disk.snapshot), body.meta)
   end)
 end)
+
+describe("the SQL tables of a backup that is never restored", function()
+  it("are deleted after an hour, but not by a node that may have missed the restore", function()
+    local w <close> = cluster()
+    local function minutes(count)
+      w:pass(count * 60000)
+      w:advance(5000)
+      return w.n3.has_upload
+    end
+    w.n3.has_upload = true
+    w.n3:restart()
+    w:connect_all()
+    w:advance(500)
+    assert.is_true(minutes(58))
+    w:isolate "n3"
+    w:advance(5000)
+    assert.is_true(minutes(10))
+    w:heal "n3"
+    assert.is_false(minutes(0))
+  end)
+end)

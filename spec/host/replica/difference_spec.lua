@@ -16,6 +16,8 @@ describe("the difference of two states", function()
     ["shows a missing last key"] = { { a = 1, b = 2 }, { a = 1 }, "b", "2", "missing" },
     ["shows a missing element"] = { { 1, true }, { 1 }, "2", "true", "missing" },
     ["is in the root before the timers"] = { "\xc3\x91\x01\x91\x05", { 2 }, "1", "1", "2" },
+    ["may be in the rows"] = { "\xc3\x90\x96\0\0\0\0\0\1", "\xc3\x90\x96\0\0\0\0\0\2", "(the hash of the SQL rows)",
+      "1", "2" },
     ["may be in the timers"] = { "\xc3\x91\x01\x91\x05", "\xc3\x91\x01\x91\x06", "(timers).1", "5", "6" },
     ["ignores what follows the state"] = { "\x91\x01\x02", "\x91\x01\x03" },
     ["ends where a state is cut off"] = { "\x82\xa1a\x01\xa1b", { a = 1, b = 2 }, "b", "missing", "2" },

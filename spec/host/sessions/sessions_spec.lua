@@ -720,3 +720,23 @@ describe("the bytes of sessions", function()
     end
   end)
 end)
+
+describe("a user's share of the room for keys", function()
+  it("survives a snapshot, counts keys that the app has chosen, and is new in the next period", function()
+    local settings = { idempotency_bytes_max = 17 * 10 * (KEY + 1), idempotency_min_ms = 16 * SECOND }
+    local function send(s, id, number)
+      local session, sequence = sessions.key(id .. number)
+      return (s:command { session = session, sequence = sequence, keyed = true, owner = 2, reply = "r",
+        body = base.pack { "say", {}, { id = id } } })
+    end
+    local s = machine(settings)
+    for number = 1, 11 do assert.equal("ok", send(s, "ann", number)) end
+    local restored = assert(sessions.decode(s:encode(), settings))
+    for _, copy in ipairs { s, restored } do
+      assert.same({ "overloaded", "ok", "ok" }, { send(copy, "ann", 12), send(copy, "ann", 11), send(copy, "bob", 1) })
+      for second = 1, 16 do copy:advance((1000 + second) * SECOND) end
+      assert.equal("ok", send(copy, "ann", 12))
+    end
+    assert.equal(s:hash(), restored:hash())
+  end)
+end)

@@ -76,6 +76,22 @@ describe("a request", function()
     assert.equal("*", (one "OPTIONS * HTTP/1.1\r\nHost: h\r\n\r\n").path)
   end)
 
+  -- curl 7.88 sends this for `?q=é`. llhttp 9.1 to 9.4 refuses it by itself (src/llhttp/url.ts, URL_CHAR).
+  it("may have raw UTF-8 in its path and query, however the bytes are cut", function()
+    local text = "\r\nGET http://h:80/é/€:a?q=é<ü#ß HTTP/1.1\r\nName: é\r\nContent-Length: 2\r\n\r\né"
+    local request = one(text)
+    assert.same({ "/é/€:a", "q=é<ü", "é", "é" },
+      { request.path, request.query, request.headers[1].value, request.body })
+    for cut = 1, #text do
+      assert.same({ request, request }, (feed_all { text:sub(1, cut), text:sub(cut + 1) .. text }), "cut at " .. cut)
+    end
+    assert.equal(431, refused("GET /" .. ("é"):rep(3000)).status)
+    for _, wrong in ipairs { "éGET / HTTP/1.1", "GéT / HTTP/1.1", "GET é HTTP/1.1", "GET http://é/ HTTP/1.1",
+      "GET / éHTTP/1.1", "GET / HTTP/1.1é", "GET / HTTP/1.1\r\né: v", "GET / HTTP/1.1\r\nné: v" } do
+      assert.equal(400, refused(wrong .. "\r\n\r\n").status, wrong)
+    end
+  end)
+
   it("says whether the connection stays open", function()
     local function stays(version, header)
       return one(("GET / HTTP/%s\r\nHost: h\r\n%s\r\n"):format(version, header)).keep_alive
@@ -136,6 +152,7 @@ describe("cutting the bytes", function()
     end
   end)
 
+  -- In llhttp 9.1 to 9.4, llhttp_pause has no effect in a callback (llhttp.h: "must return `HPE_PAUSED`").
   it("leaves pipelined bytes with the caller", function()
     local connection = http.connection(LIMITS)
     local first = "GET /1 HTTP/1.1\r\nHost: h\r\n\r\n"
@@ -176,6 +193,26 @@ describe("limits", function()
       local failure = refused(text)
       assert.equal("too_large", failure.code)
       assert.equal(431, failure.status)
+    end
+  end)
+
+  -- llhttp 9.1 to 9.4 has no limit of its own (Node.js counts the bytes itself), and reports none of these bytes.
+  it("refuse endless white space, extensions of chunks and trailers", function()
+    local chunked, most = "PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx", 4 << 20
+    for _, row in ipairs { -- what comes before the bytes that count; their beginning, filling and end; the rest
+      { "", "", "\n", "GET / HTTP/1.1\r\n\r\n", "" },
+      { "", "GET / HTTP/1.1\r\nname:", " ", "v\r\n\r\n", "" },
+      { chunked, "\r\n1;", "e", "\r\n", "y\r\n0\r\n\r\n" },
+      { chunked, "\r\n0\r\nname: ", "v", "\r\n\r\n", "" },
+    } do
+      local function pieces(size)
+        return { row[1] .. row[2], row[3]:rep(size - #row[2] - #row[4]), row[4] .. row[5] }
+      end
+      assert.equal(2, #feed_all { table.concat(pieces(most)):rep(2) })
+      for _, cut in ipairs { pieces(most + 1), { table.concat(pieces(most + 1)) } } do
+        local requests, failure = feed_all(cut)
+        assert.same({ 0, "too_large", 431 }, { #requests, failure.code, failure.status })
+      end
     end
   end)
 

@@ -126,6 +126,9 @@ local golden = {
   { "overview_reply", { type = "overview_reply", view = "\x81\xa7samples\x90" },
     [[0d000000 48 00 0000 637da0a117b5b276
       91c40a81a773616d706c657390]] },
+  { "seen", { type = "seen", address = "n2:5001", ip = "10.0.0.2" },
+    [[12000000 4a 00 0000 c230766976f4f215
+      92a76e323a35303031a831302e302e302e32]] },
 }
 
 local function frame_of(name)
@@ -137,7 +140,7 @@ end
 local NUMBERS = { request_vote = 1, vote = 2, append = 3, append_result = 4, timeout_now = 8, install_snapshot = 9,
   snapshot_result = 10, read_index = 11, read_index_result = 12, receiving = 13, hello = 64, hello_refused = 65,
   forward = 66, forward_reply = 67, subscriptions = 68, subscriptions_ack = 69, state_note = 70,
-  overview_request = 71, overview_reply = 72, clock_request = 73 }
+  overview_request = 71, overview_reply = 72, clock_request = 73, seen = 74 }
 
 -- A frame around a body, by the page in wire.h.
 local function framed(type, body, covered)
@@ -249,7 +252,7 @@ describe("a frame's limits", function()
   end)
 
   it("an unknown type is refused by its number", function()
-    for _, number in ipairs { 0, 5, 7, 14, 31, 63, 74, 255 } do
+    for _, number in ipairs { 0, 5, 7, 14, 31, 63, 75, 255 } do
       local text = expect.failure("version", wire.frame_size(string.pack("<I4BBI2I8", 1, number, 0, 0, 0), 1000))
       assert.matches("type " .. number .. " is not known", text, 1, true)
       assert.is_nil((wire.decode(framed(number, "\x90"))))

@@ -278,9 +278,10 @@ describe("propose and query", function()
       local s = cluster.http_status
       return 200, { s { code = "not_found" }, s { code = "overloaded" }, s { code = "mine" },
         s "bad_request", s "timeout" }]])
-    local node = handling 'cluster.log("warn", "it is", 7, nil, true) print("hello", 1) return 200'
+    local node = handling [[cluster.log("warn", "it is", 7, nil, true) print("hello", { 1, c = "x", b = {}, a = null })
+      return 200]]
     node:answer("POST /x")
-    assert.same({ "warn: it is 7 nil true", "info: hello 1" }, node.lines)
+    assert.same({ "warn: it is 7 nil true", 'info: hello { 1, a = null, b = {}, c = "x" }' }, node.lines)
   end)
 end)
 
@@ -319,7 +320,9 @@ describe("a handler that misbehaves", function()
     assert.is_nil(answer.body:find("secret", 1, true))
     assert.is_nil(answer.body:find("lua", 1, true))
     local line = node:logged "secret reason"
-    assert.truthy(line:find("error: POST /x failed: api.lua:4: secret reason | stack traceback:", 1, true), line)
+    local id = answer.value.error.id
+    assert.matches("error: id " .. id .. ": POST /x failed: api.lua:4: secret reason | stack traceback:", line, 1, true)
+    assert.are_not.equal(id, node:answer("POST /x").value.error.id)
     assert.truthy(line:find("api.lua:5: in", 1, true), line)
   end)
 
@@ -370,7 +373,7 @@ describe("a handler that misbehaves", function()
   it("by returning what is not a response answers 500", function()
     for returned, logged in pairs {
       ["nil"] = "not nil", ["'200'"] = "not 200", ["99"] = "not 99", ["600"] = "not 600", ["{}"] = "its status",
-      ["200, print"] = "a function is not plain data", ["200, { x = { print } }"] = ".x[1]: a function",
+      ["201, print"] = "a stream with the status 200", ["200, { x = { print } }"] = ".x[1]: a function",
       ["200, 'b', 'h'"] = "headers must be a table", ["200, 'b', { a = print }"] = "header a must be a string",
       ["200, 'b', { 'x' }"] = "name must be a string", ["{ status = 200 }"] = "not a table",
       ["200, 'b', { ['x-a'] = '1\\r\\nx-b: 2' }"] = "the header x-a cannot be sent",

@@ -138,7 +138,7 @@ describe("a state machine", function()
   end)
 
   it("refuses bodies that are not [name, arguments]", function()
-    for _, body in ipairs { "", "\x01", "\x90", "\x91\x01", "\x93\xa1a\x01\x02", "\x92\xa1a", "\x91\xa1a\x01",
+    for _, body in ipairs { "", "\x01", "\x90", "\x91\x01", "\x94\xa1a\x01\x02\x03", "\x92\xa1a", "\x91\xa1a\x01",
       "\x92\xa3put\xdd\xff\xff\xff\xff", "\x92\xa7nothing\x80\x01", "\x92\xa7nothing\xc0\xc0",
       "\x92\xa7nothing\x81\xa1a", "\x92\xa7nothing\xc1" } do
       local code, reply = machine:apply_bytes({ index = 7 }, body)
@@ -176,8 +176,48 @@ describe("a state machine", function()
   end)
 
   it("writes what it logs to the node's log", function()
-    local _, _, logged = support.run [[log("a", 1, nil, {}, 1.5) log()]]
-    assert.equal("a 1 nil table 1.5\n\n", logged:logged())
+    local _, _, logged = support.run [[log("a", 1, nil, {}, 1.5) log() print("b", null, nil)]]
+    assert.equal("a 1 nil {} 1.5\n\nb null nil\n", logged:logged())
+  end)
+
+  local function logged(body, options)
+    local code, reply, other = support.run(body, options)
+    assert(code == "ok", reply and reply.message)
+    return other:logged():sub(1, -2)
+  end
+
+  it("logs a table as Lua, alike whether it is in the state or not", function()
+    local value = [[{ 1, "a\n\"\255", { x = 0/0 }, [7] = null, name = "é", ["a b"] = false }]]
+    local text = [[{ 1, "a\n\"\xff", { x = nan }, [7] = null, ["a b"] = false, name = "é" }]]
+    assert.equal(text, (logged("log " .. value)))
+    assert.equal("{ t = " .. text .. " }", (logged("state.t = " .. value .. " print(state)")))
+  end)
+
+  it("logs what is not plain data without failing", function()
+    for body, text in pairs {
+      ["local t = { f = log } t.t = t log(t)"] = "{ f = function, t = { a cycle } }",
+      ["state.t = {} state.t.t = state.t log(state) state.t = nil"] = "{ t = { t = { a cycle } } }",
+      ["log { a = 1, [{}] = 2 }"] = "{ ... }",
+      ["log { setmetatable({}, { __tostring = function() return 'mine' end }) }"] = "{ mine }",
+    } do
+      assert.equal(text, (logged(body)))
+    end
+    assert.equal("{ 1 }", (logged("log { 1 }", { before = "pairs, tostring = nil, nil" })))
+  end)
+
+  it("logs only the start of a large value, for steps that do not depend on the size of the state", function()
+    assert.equal("{ { { { { { ... } } } } } }", (logged "log { { { { { { { 1 } } } } } } }"))
+    assert.equal('{ "x' .. ("é"):rep(49) .. '"... }', (logged "log { 'x' .. ('é'):rep(5000) }"))
+    local function of_list(count)
+      local other = support.machine(support.app "for i = 1, command.count do state[i] = { i } end log(state)")
+      other:apply({ index = 2 }, "run", { count = count })
+      other:logged()
+      other:steps() -- starts another peak
+      other:apply({ index = 3 }, "run", { count = 0 })
+      return { other:logged(), other:steps() }
+    end
+    assert.matches("^{ { 1 }, { 2 }, .*{ 25 }, %.%.%. }\n$", of_list(100)[1])
+    assert.same(of_list(100), of_list(20000))
   end)
 end)
 
@@ -199,12 +239,13 @@ describe("loading", function()
       ["return { commands = {}, init = 1 }"] = "fsm.lua: `init` must be a function, it is a number",
       ["return { commands = {}, init = function() end }"] =
         "fsm.init must return a table, the first state; it returned nil",
-      ["return { commands = {}, init = function() return { f = print } end }"] =
-        "fsm.lua:1: print is not available in a state machine: use log(...)",
+      ["return { commands = {}, init = function() return { f = warn } end }"] =
+        "fsm.lua:1: warn is not available in a state machine: use log(...)",
       ["return { commands = {}, init = function() return { f = log } end }"] = ".f: a function is not plain data",
       ["\nlocal x = = 1"] = "fsm.lua:2: unexpected symbol near '='",
       ["\n\nerror 'at load'"] = "fsm.lua:3: at load",
-      ["require 'missing'"] = "fsm.lua:1: the app has no module 'missing'",
+      ["require 'missing'"] = "fsm.lua:1: the app has no module 'missing': add its file, or run `luarocks "
+        .. "--lua-version 5.4 --tree lua_modules install ROCK` in the app's folder. Only api.lua can use a module in C",
       ["\27Lua"] = "fsm.lua is compiled code: an app's files are text",
       ["while true do end"] = "fsm.lua:1: more than 100000 steps (command_steps_max): is there an endless loop?",
     }
@@ -228,7 +269,7 @@ describe("loading", function()
     assert.same({ 1, 11, 11 }, select(2, machine:apply({ index = 1 }, "run")))
     local code, text = check { ["fsm.lua"] = "require 'a'", ["a.lua"] = "require 'a'" }
     assert.equal("script_error", code)
-    assert.equal("a.lua:1: module 'a' requires itself", text)
+    assert.equal("a.lua:1: module 'a' requires itself, or has failed to load before", text)
     code, text = check { ["fsm.lua"] = "require 'a'", ["a.lua"] = "\nlocal" }
     assert.equal("script_error", code)
     assert.matches("^a.lua:2: ", text)
@@ -236,11 +277,11 @@ describe("loading", function()
 
   it("does not run modules later", function()
     local machine = support.machine {
-      ["fsm.lua"] = "return { commands = { run = function() return require 'late' end } }",
+      ["fsm.lua"] = "return { commands = { run = function() return require('la' .. 'te') end } }",
       ["late.lua"] = "return 1",
     }
     local _, reply = machine:apply({ index = 1 }, "run")
-    assert.equal("fsm.lua:1: require 'late' while a command runs: require modules at the top of the file",
+    assert.equal("fsm.lua:1: module 'late' was not loaded with the app: require it at the top of fsm.lua",
       reply.message)
   end)
 

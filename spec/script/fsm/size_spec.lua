@@ -51,7 +51,7 @@ describe("a state that has reached state_bytes_max", function()
     assert.equal("state_full", code)
     assert.same({ "state_full", ("the state would take %d bytes, and state_bytes_max is 1048576: nothing was changed. "
       .. "Delete what is not needed, or raise the limit with `moonclave config set state_bytes_max=...`")
-      :format(bytes + 72 + 40 + 1024) }, { reply.code, reply.message })
+      :format(bytes + 56 + 16 + #("k" .. at) + 1000) }, { reply.code, reply.message })
     assert.is_true(bytes <= MIB and bytes > MIB - 2000 and at > 800)
     assert.equal("state_full", (machine:apply({ index = 9000 }, "put", { key = "new", value = ("v"):rep(1000) })))
     assert.same({ hash, bytes }, { machine:hash(), machine:bytes() })
@@ -129,7 +129,7 @@ describe("one command", function()
     local machine = machine_of(settings)
     local function apply(name, arguments) return (machine:apply({ index = 2 }, name, arguments)) end
     -- What is in them is little: the memory is that of the tables themselves.
-    assert.equal("ok", (machine:apply({ index = 2 }, "list", { count = 80000 })))
+    assert.equal("ok", (machine:apply({ index = 2 }, "list", { count = 40000 })))
     assert.equal("ok", apply("copy", { from = "list", to = "one" }))
     assert.is_true(machine:bytes() > 16 * MIB)
     assert.equal("command_failed", apply("double"))

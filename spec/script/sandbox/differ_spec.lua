@@ -12,7 +12,7 @@ describe("random programs", function()
   -- The preloaded module gives Lua the program's pow: the C library's depends on the processor.
   it("have the outcomes that they have in Lua 5.4.8 without fused multiply-add", function()
     local preload = ('LD_PRELOAD="$LD_PRELOAD %s/spec/native/machine.so" '):format(shell.build)
-    assert.equal("3300190072 973031\n", output(preload ..
+    assert.equal("1199490672 982868\n", output(preload ..
       'LUA_PATH="scripts/verify/?.lua;$LUA_PATH" lua5.4 scripts/verify/lua-diff/side.lua sandbox 5000 | cksum'))
   end)
 
@@ -21,6 +21,7 @@ describe("random programs", function()
     local names = {}
     for name in output("find src/script -name '*.c' -exec cat {} +"):gmatch '"([%w_]+)"' do names[name] = true end
     names.expire, names.expires = nil, nil -- timers use nothing that depends on Lua's release
+    names.print = nil -- it is another name for log
     local found = support.value([[
       local found = {}
       for _, library in ipairs { _G, math, string, table, utf8, moonclave, os, io, package, debug, coroutine } do

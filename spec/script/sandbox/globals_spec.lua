@@ -4,17 +4,19 @@ local value, failure = support.value, support.failure
 describe("what a state machine does not have", function()
   it("says so when it is touched, with what to use instead", function()
     for code, message in pairs {
-      ["os.time()"] = "os.time is not available in a state machine: use ctx.time",
+      ["os.time()"] = "os.time() is not available in a state machine: use ctx.time",
+      ["os.date '%F'"] = "os.date without a time is not available in a state machine: use ctx.time",
+      ["os.clock()"] = "os.clock is not available in a state machine: use ctx.time",
       ["os.getenv 'HOME'"] = "os.getenv is not available in a state machine: pass it in the app's config",
       ["os.exit()"] = "os.exit is not available in a state machine: a state machine has no world around it",
       ["io.write 'x'"] = "io.write is not available in a state machine: a state machine touches no files",
       ["package.loaded.os = 1"] =
         "package.loaded is not available in a state machine: require takes the app's own files",
-      ["debug.getinfo(1)"] =
-        "debug.getinfo is not available in a state machine: its answers are not the same on every node",
+      ["debug.getlocal(1, 1)"] =
+        "debug.getlocal is not available in a state machine: its answers are not the same on every node",
       ["coroutine.wrap(f)"] =
         "coroutine.wrap is not available in a state machine: a command runs from beginning to end",
-      ["print 'x'"] = "print is not available in a state machine: use log(...)",
+      ["warn 'x'"] = "warn is not available in a state machine: use log(...)",
       ["dofile 'x'"] = "dofile is not available in a state machine: use require",
       ["loadfile 'x'"] = "loadfile is not available in a state machine: use require",
       ["collectgarbage()"] = "collectgarbage is not available in a state machine: memory is the host's business",
@@ -54,7 +56,7 @@ describe("globals", function()
     assert.is_false(value "return getmetatable(_G)")
     assert.matches("cannot change a protected metatable", (failure "setmetatable(_G, {})"))
     assert.matches("the global 'z' cannot be set", (failure "load('z = 1')()"))
-    assert.matches("print is not available", (failure "load('print(1)')()"))
+    assert.matches("warn is not available", (failure "load('warn(1)')()"))
     assert.equal(7, value "return load('return a', '=x', 'bt', { a = 7 })()")
     assert.same({ false, "x: attempt to load a binary chunk (mode is 't')" }, value [[
       local f, message = load("\27Lua", "=x") return { f ~= nil, "x: " .. message }]])
@@ -84,7 +86,7 @@ describe("raw access", function()
     assert.matches("ctx cannot be changed", (failure "rawset(ctx, 'kept', 1)"))
     assert.same({ 2, true, true, "nil" }, value [[
       return { rawget(ctx, "index"), rawget(_G, "pairs") == pairs, rawget(math, "floor") == math.floor,
-        tostring(rawget(_G, "print")) }]])
+        tostring(rawget(_G, "warn")) }]])
     assert.equal(5, value("return x", { before = "rawset(_G, 'x', 5)" }))
   end)
 end)
@@ -97,7 +99,7 @@ describe("a module of the app", function()
         return { commands = { run = function() return { list.sum { 1, 2, 3 }, list.new(4):get() } end } }]],
       ["list.lua"] = [[
         local unpack, meta = unpack or table.unpack, debug and debug.getmetatable or getmetatable
-        if print and os.time then error "there is a world" end
+        if warn or os.clock then error "there is a world" end
         local slash, known = package.config:sub(1, 1), setmetatable({}, { __mode = "k" })
         local List = {}
         List.__index = List
@@ -119,20 +121,20 @@ describe("a module of the app", function()
         return string.words]],
     }
     assert.same({ "a+b", "c+d" }, select(2, machine:apply({ index = 2 }, "run")))
-    assert.has_error(function() support.machine "local unpack = unpack return { commands = {} }" end,
-      "script_error: fsm.lua:1: unpack is not available in a state machine: use table.unpack")
+    assert.has_error(function() support.machine "local dofile = dofile return { commands = {} }" end,
+      "script_error: fsm.lua:1: dofile is not available in a state machine: use require")
   end)
 
   it("that cannot be loaded leaves the rest as strict as before", function()
     local machine = support.machine {
       ["fsm.lua"] = [[
         assert(not pcall(require, "lpeg") and not pcall(require, "broken"))
-        return { commands = { run = function() return os.time and 1 or 2 end } }]],
+        return { commands = { run = function() return os.clock and 1 or 2 end } }]],
       ["broken.lua"] = "error 'is broken'",
     }
     local code, reply = machine:apply({ index = 2 }, "run")
     assert.equal("command_failed", code)
-    assert.matches("os.time is not available in a state machine", reply.message, 1, true)
+    assert.matches("os.clock is not available in a state machine", reply.message, 1, true)
   end)
 end)
 

@@ -9,6 +9,7 @@ local PROGRAM = [[
 local support = require "script.fsm.support"
 local function peak() return 1024 * io.open "/proc/self/status":read "a":match "VmHWM:%%s*(%%d+)" end
 local settings = { command_steps_max = 4000000, command_memory_max = 1 << 20 }
+support.failure "error()" -- The memory of an empty state machine is not the command's.
 local before = peak()
 local message = support.failure(%q, { settings = settings, before = "local lua51 = require 'moonclave.lua51'" })
 print(peak() - before, message)]]

@@ -20,6 +20,12 @@ describe("what an app makes while it loads", function()
     "local t = {} t = empty t.x = 1", "local t = {} local function f() t = empty end f() t.x = 1",
     "local t = {} setmetatable(t, { __newindex = empty }) t.x = 1",
     "pcall(error) local function f() keyed = nil end f()",
+    "local t = class t.__count = 1", "local t = class t.__seen = {}", "local t = class t.__on = false",
+    "local t = class t.__index = nil", "local t = class t._on = true", "local t = class t.method = type",
+    "local t = class t.__mode = true", "local t = class t.__call = true", "local t = class t.__gc = type",
+    "local t = class t.__flag = true", "local t = class t.__handler = type", "rawset(class, '__flag', true)",
+    "local t = class t.__tostring = true", "local t = empty t.__tostring = type",
+    "local t = empty t.__on = true", "rawset(empty, '__index', class)", "rawset(class, 'n', nil)",
   } do
     it("cannot be changed by " .. body, function()
       local message, reply, machine = support.failure(body, { before = BEFORE })
@@ -55,12 +61,57 @@ describe("what an app makes while it loads", function()
       [support.app("n = n + 1", "local n = 0")] = "^fsm.lua:3: 'n' is outside the state.*Keep the value in `state`",
       [support.app("t.n = 1", "local t = {}")] = "^fsm.lua:3: 't' is outside the state",
       ["local n\nreturn { commands = {}, init = function() n = 1 return {} end }"] = "^fsm.lua:2: 'n' is outside",
-      ["return { commands = {}, init = function() return require 'late' end }"] = "at the top of the file",
+      ["return { commands = {}, init = function() return require('la' .. 'te') end }"] = "at the top of fsm.lua",
     } do
       local bundle = fsm.bundle { ["fsm.lua"] = source, ["late.lua"] = "return {}" }
       assert.matches(expected, select(2, fsm.new():load(bundle)))
       assert.matches(expected, select(2, fsm.check(bundle)))
     end
+  end)
+end)
+
+describe("a class that completes itself", function()
+  local CLASSES = [[
+    local Base = { name = "base" }
+    function Base:new(object) self.__index = self return setmetatable(object, self) end
+    local Shown = setmetatable({ __tostring = function() return "a" end }, { __newindex = rawset })
+    Shown.__index = Shown
+    local function show()
+      if not Shown.__errorToStringPatched then
+        local old = Shown.__tostring
+        Shown.__errorToStringPatched, Shown.__tostring = true, function() return old() .. "b" end
+      end
+      return tostring(setmetatable({}, Shown))
+    end
+    local function hold(key, value) Shown[key] = function() return value end end
+    local function look() return { Base.__index == nil, Shown.__errorToStringPatched == nil, Shown.__tostring() } end]]
+
+  it("works in each call, and is as it was loaded when the next call begins", function()
+    local machine = support.machine(([[%s
+      local function run(_, command)
+        local result = { look(), Base:new {}.name, show(), show() }
+        hold("__tostring", "c")
+        while command.fails == "steps" do end
+        return command.fails and error "no" or result
+      end
+      return { init = function() return { show() } end, commands = { run = run }, queries = { run = run } }]])
+      :format(CLASSES), { settings = { command_steps_max = 100000 } })
+    local expected = { { true, true, "a" }, "base", "ab", "ab" }
+    for _, fails in ipairs { "error", "steps" } do
+      assert.same(expected, (select(2, machine:apply({ index = 2 }, "run"))))
+      assert.equal("command_failed", (machine:apply({ index = 3 }, "run", { fails = fails })))
+      assert.same(expected, (select(2, machine:query "run")))
+    end
+  end)
+
+  it("takes no memory for each object", function()
+    assert.is_true(support.value("for _ = 1, 20000 do Base:new {} end return true",
+      { before = CLASSES, settings = { command_memory_max = 1 << 20, block_bytes_max = 1 << 19 } }))
+  end)
+
+  it("cannot hide memory from the budget", function()
+    assert.matches("command_memory_max", (support.failure("for i = 1, 300 do hold('__add', ('x'):rep(99999)) end",
+      { before = CLASSES, settings = { command_memory_max = 1 << 20, block_bytes_max = 1 << 19 } })))
   end)
 end)
 

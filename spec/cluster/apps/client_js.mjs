@@ -1,0 +1,146 @@
+// The cases of client_js_spec.lua. Arguments: the module, a token, the leader's pid, and the HTTP ports, its own first.
+import assert from "node:assert/strict";
+import http from "node:http";
+import test from "node:test";
+
+const [module, operatorToken, leaderPid, ...ports] = process.argv.slice(2);
+const { connect, MoonclaveError } = await import(module);
+const addresses = ports.map(port => `127.0.0.1:${port}`);
+
+const until = async condition => { while (!condition()) await new Promise(resume => setTimeout(resume, 5)); };
+
+function client(t, options) {
+  const app = connect({ addresses, token: "ann", ...options });
+  t.after(app.close);
+  return app;
+}
+
+// A proxy in front of the leader. It lists the paths that are asked, counts the open requests, and drops an answer
+// if loses() says so.
+async function proxy(t, loses = () => false) {
+  const seen = { paths: [], open: 0 };
+  const server = http.createServer((request, response) => {
+    const { url: path, method, headers } = request;
+    const onward = http.request({ host: "127.0.0.1", port: ports[0], path, method, headers }, answer => {
+      if (loses()) return response.destroy();
+      answer.pipe(response.writeHead(answer.statusCode));
+    });
+    seen.paths.push(path);
+    seen.open++;
+    response.on("close", () => {
+      seen.open--;
+      onward.destroy();
+    });
+    request.pipe(onward.on("error", () => response.destroy()));
+  });
+  await new Promise(resume => server.listen(0, "127.0.0.1", resume));
+  t.after(() => server.close().closeAllConnections());
+  return Object.assign(seen, { addresses: `127.0.0.1:${server.address().port}` });
+}
+
+test("calls commands and queries as its user, and throws what is refused", async t => {
+  const app = client(t);
+  assert.equal(await app.command("say", { to: "ann", text: "grüß\n\n😀" }), 1);
+  assert.deepEqual(await app.query("inbox"), ["ann: grüß\n\n😀"]);
+  await assert.rejects(app.command("sweep"), error => error instanceof MoonclaveError && error.code === "forbidden");
+  await assert.rejects(app.command("crash"), { code: "command_failed", status: 500 });
+  await assert.rejects(client(t, { token: "refused" }).query("me"), { message: "this token is forged" });
+  await assert.rejects(client(t, { token: "down", timeout: 0.2 }).command("caller"), /key server|no answer/);
+  await assert.rejects(app.query("me", {}, { signal: AbortSignal.abort() }), { name: "AbortError" });
+});
+
+test("keeps large integers exact", async t => {
+  const value = { big: 2n ** 62n + 1n, low: -(2n ** 60n), small: 7, float: 0.12345678901234567, text: "9".repeat(20) };
+  assert.deepEqual(await client(t).query("echo", value), value);
+});
+
+test("does a command once although its answers are lost", async t => {
+  let lost = 0;
+  const via = await proxy(t, () => lost++ < 3);
+  assert.equal(await client(t, via).command("say", { to: "once", text: "x" }), 1);
+  assert.equal(via.paths.length, 4);
+});
+
+test("says when the outcome of a command is unknown, and with which key to find out", async t => {
+  const stop = new AbortController(), message = { to: "unknown", text: "x" };
+  const via = await proxy(t, () => stop.abort() ?? true);
+  const error = await client(t, via).command("say", message, stop).catch(error => error);
+  assert.equal(error.maybeDone, true);
+  assert.equal(await client(t).command("say", message, { key: error.key }), 1);
+});
+
+test("follows 50 queries over one connection, and repeats no result when the set changes", async t => {
+  const via = await proxy(t), app = client(t, via), results = [];
+  const stops = Array.from({ length: 50 }, (_, i) =>
+    app.live("inbox_of", { id: "f" + i }, lines => results.push([i, lines.length])));
+  await until(() => results.length === 50);
+  assert.deepEqual(via.paths, ["/v1/live"]);
+  stops[3]();
+  app.live("me", {}, me => results.push(me.id));
+  await until(() => results.length === 51 && via.open === 1);
+  for (const to of ["f3", "f4"]) await client(t).command("say", { to, text: "x" });
+  await until(() => results.length >= 52);
+  assert.deepEqual(results.slice(50), ["ann", [4, 1]]);
+  app.close();
+  await until(() => via.open === 0);
+});
+
+test("gives each live query its own errors", async t => {
+  const app = client(t), seen = [];
+  for (const name of ["get", "broken", "me"]) app.live(name, {}, () => seen.push(name), error => seen.push(error.code));
+  await until(() => seen.length === 3);
+  assert.deepEqual(seen.sort(), ["command_failed", "forbidden", "me"]);
+});
+
+test("signs in again when the user's time ends, once for all requests", async t => {
+  const asked = [], results = [];
+  const app = client(t, { token: async reason => `bob.${Date.now() + (asked.push(reason) === 1 ? 1000 : 600_000)}` });
+  app.live("inbox", {}, lines => results.push(lines.length), assert.fail);
+  await until(() => asked.length === 2);
+  await app.command("say", { to: "bob", text: "x" });
+  await until(() => results.at(-1) === 1);
+  assert.deepEqual([asked, results], [[{ refused: false }, { refused: true }], [0, 1]]);
+
+  let calls = 0;
+  const late = client(t, { token: () => calls++ === 0 ? "bob.1" : "bob" });
+  await Promise.all([late.query("me"), late.command("caller"), late.query("me")]);
+  assert.equal(calls, 2);
+});
+
+test("ends live queries whose token cannot be renewed", async t => {
+  for (const token of [() => "refused", `cleo.${Date.now() + 300}`]) {
+    const error = await new Promise(resume => client(t, { token }).live("me", {}, () => {}, resume));
+    assert.equal(error.code, "unauthorized");
+  }
+});
+
+test("connects again without a sign when the node checks the user again, and ends after signing out", async t => {
+  const operator = (method, path, body) => fetch(`http://${addresses[0]}/v1/${path}`,
+    { method, body: JSON.stringify(body), headers: { authorization: "Bearer " + operatorToken } });
+  await operator("PATCH", "config", { user_stream_ms: 100 });
+  t.after(() => operator("PATCH", "config", { user_stream_ms: 60_000 }));
+  await operator("POST", "command/sign_in", { token: "session", id: "eve" });
+  const via = await proxy(t), seen = [];
+  client(t, { ...via, token: "session", onStatus: connected => seen.push(connected) })
+    .live("me", {}, me => seen.push(me.id), error => seen.push(error.code));
+  await until(() => via.paths.length >= 3);
+  assert.deepEqual(seen, [true, "eve"]);
+  await operator("POST", "command/sign_in", { token: "session" });
+  await until(() => seen.includes("unauthorized"));
+});
+
+test("loses, doubles and reorders nothing when its node, the leader, is killed", async t => {
+  const statuses = [], lengths = [], app = client(t, { token: "dan", onStatus: connected => statuses.push(connected) });
+  app.live("inbox", {}, lines => lengths.push(lines.length), assert.fail);
+  await until(() => lengths.length > 0);
+  const counts = [];
+  await Promise.all([0, 1, 2, 3].map(async () => {
+    for (let i = 0; i < 25; i++) {
+      if (counts.push(await app.command("say", { to: "dan", text: "x" })) === 30) process.kill(leaderPid, "SIGKILL");
+    }
+  }));
+  await until(() => lengths.at(-1) >= 100);
+  assert.deepEqual(counts.sort((a, b) => a - b), Array.from({ length: 100 }, (_, i) => i + 1));
+  assert.ok(lengths.every((length, i) => i === 0 || length > lengths[i - 1]), String(lengths));
+  assert.deepEqual([statuses[0], statuses.includes(false), statuses.at(-1)], [true, true, true]);
+});

@@ -1,0 +1,328 @@
+-- The file of the SQL tables on real nodes. The specs read it as users do, with the sqlite3 program.
+local cluster = require "support.cluster"
+local strace = require "support.strace"
+local uv = require "luv"
+local moonclave = cluster.moonclave
+
+local FSM = [[
+local fsm = { commands = {}, queries = {} }
+fsm.sql = { tables = { entries = { columns = { n = "integer", text = "string" }, key = { "n" } } } }
+function fsm.init() return { count = 0 } end
+function fsm.commands.add(state, a, ctx)
+  for _ = 1, a.rows do
+    state.count = state.count + 1
+    ctx.sql.put("entries", { n = state.count, text = ("x"):rep(state.count % 300) })
+  end
+  return state.count
+end
+function fsm.queries.count(state) return state.count end
+return fsm
+]]
+local FLAGS = { "--election-timeout-ms=500", "--heartbeat-ms=60", "--trailing-entries=2",
+  "--snapshot-chunk-bytes=16384" }
+-- An empty string must not become NULL, so every 300th row counts too.
+local SUMMARY = "SELECT count(*), max(n) FROM entries WHERE length(text) = n % 300"
+
+local function sqlite(path, statement, writes)
+  local _, text = cluster.execute("sqlite3", { writes and "-batch" or "-readonly", path, statement })
+  return (text:gsub("\n$", ""))
+end
+
+describe("the SQL tables of a cluster", function()
+  local c
+
+  local function file(name) return c.nodes[name].data .. "/tables.db" end
+  local function post(name, path, body)
+    return cluster.eventually(path, function()
+      local answer = c:http(name, "POST", path, body or "{}")
+      return answer and answer.status == 200 and answer.body, answer and answer.body
+    end)
+  end
+  local function add(name, rows) return post(name, "/v1/command/add", ('{"rows":%d}'):format(rows)) end
+  local function run(...)
+    local code, text = moonclave(...)
+    assert.equal(0, code, text)
+    return text
+  end
+  -- Waits until each node's file has exactly the rows that the state has counted.
+  local function expect_all_rows()
+    local count = post("n1", "/v1/query/count"):match "%d+"
+    for _, name in ipairs(c.names) do
+      cluster.eventually(name .. " has " .. count .. " rows", function()
+        local found = sqlite(file(name), SUMMARY)
+        return found == count .. "|" .. count, found .. "\n" .. c:log(name)
+      end)
+    end
+    return tonumber(count)
+  end
+  local function under_load(body)
+    cluster.with_clients(2, function(_, going)
+      while going() do
+        c:http("n1", "POST", "/v1/command/add", '{"rows":3}')
+        cluster.sleep(10)
+      end
+    end, body)
+  end
+  local function copies(name) return select(2, c:log(name):gsub("has a copy of the SQL tables", "")) end
+
+  setup(function()
+    cluster.run(function()
+      c = cluster.new { flags = FLAGS }
+      c.app = c.folder .. "/fsm.lua"
+      cluster.write_file(c.app, FSM)
+      c:start()
+    end)
+  end)
+  teardown(function() cluster.run(function() c:close() end) end)
+
+  cluster.it("have each row once after all nodes are killed, without a copy", function()
+    add("n1", 2000)
+    for _, name in ipairs(c.names) do post(name, "/v1/snapshot") end
+    expect_all_rows()
+    local acknowledged
+    under_load(function()
+      acknowledged = tonumber(add("n1", 500))
+      c:kill("n1", "n2", "n3")
+    end)
+    local leftovers = { c.nodes.n1.data .. "/tables.incoming", c.nodes.n1.data .. "/tables.queue" }
+    for _, path in ipairs(leftovers) do cluster.write_file(path, "of the last process") end
+    c:start()
+    assert.is_true(expect_all_rows() >= acknowledged)
+    for _, path in ipairs(leftovers) do
+      cluster.eventually(path .. " is deleted", function() return not uv.fs_stat(path) end)
+    end
+    assert.same({ 0, 0, 0 }, { copies "n1", copies "n2", copies "n3" })
+  end)
+
+  cluster.it("have their temporary files in the data folder", function()
+    local select = cluster.process(cluster.program, { "sql", "--addr", c:address "n1", "--timeout", "60", [[
+      WITH wide AS MATERIALIZED (SELECT n, zeroblob(8000) AS filler FROM entries)
+      SELECT max(length(a.filler) + b.n + c.n) FROM wide a, wide b, wide c]] }, { log = c.folder .. "/select.log" })
+    local folder = cluster.eventually("a temporary file", function()
+      local _, files = cluster.execute("ls", { "-l", ("/proc/%d/fd"):format(c.nodes.n1.process.pid) })
+      return files:match "%-> (%S+)/etilqs_", cluster.read_file(c.folder .. "/select.log")
+    end)
+    uv.kill(select.pid, "sigkill")
+    cluster.wait(select)
+    assert.equal(uv.fs_realpath(c.nodes.n1.data), folder)
+  end)
+
+  cluster.it("reach a member that joins under load", function()
+    for _ = 1, 5 do add("n1", 1) end
+    for _, name in ipairs(c.names) do post(name, "/v1/snapshot") end
+    under_load(function()
+      c:join("n4", "n1")
+      cluster.eventually("n4 is ready", function() return c:ready "n4", c:log "n4" end)
+    end)
+    expect_all_rows()
+    assert.is_true(copies "n4" > 0)
+  end)
+
+  cluster.it("come back to a leader whose file is deleted while it runs", function()
+    local leader = c:leader()
+    local before = copies(leader)
+    assert(os.remove(file(leader)))
+    under_load(function()
+      cluster.eventually("a copy", function() return copies(leader) > before, c:log(leader) end)
+    end)
+    expect_all_rows()
+  end)
+
+  cluster.it("are checked by doctor, and come back to a node whose file is damaged", function()
+    local count, data = expect_all_rows(), c.nodes.n2.data
+    c:stop "n2"
+    assert.matches(("SQL tables: %d rows at index"):format(count), run("repair", "doctor", data, "--alone"))
+    local bytes = cluster.read_file(file "n2")
+    cluster.write_file(file "n2", bytes:sub(1, 8192) .. ("\255"):rep(#bytes - 8192))
+    local code, text = moonclave("repair", "doctor", data, "--alone")
+    assert.equal(70, code, text)
+    assert.matches("damaged: tables.db: .*fetches the SQL tables from another member", text)
+    local before = copies "n2"
+    c:launch "n2"
+    add("n1", 1)
+    expect_all_rows()
+    assert.is_true(copies "n2" > before)
+  end)
+
+  cluster.it("are compared between the members, which finds a value that SQLite cannot know to be wrong", function()
+    local function compare() return moonclave("repair", "doctor", "--rows", "--addr", c:address "n1") end
+    under_load(function() assert.matches("entries: %d+ rows, the same on 4 members", select(2, compare())) end)
+    sqlite(file "n3", "PRAGMA busy_timeout = 10000; UPDATE entries SET text = 'y' WHERE n = 301", true)
+    local code, text = compare()
+    assert.equal(70, code, text)
+    assert.matches('on n2: {[^\n]*"n":301,"text":"x"}\n  on n3: {[^\n]*"n":301,"text":"y"}', text)
+  end)
+
+  cluster.it("are in a backup as of its index, and are restored with it", function()
+    local path, database, address = c.folder .. "/backup", c.folder .. "/backup.db", c:address "n1"
+    under_load(function() run("backup", path, "--addr", address) end)
+    run("backup", "--verify", path, "--tables", database)
+    local rows, last = sqlite(database, SUMMARY), "SELECT max(_index) FROM entries"
+    add("n1", 100)
+    c:kill "n3" -- it is not sent the file, and fetches a copy
+    run("restore", path, "--yes", "--addr", address)
+    c:start "n3"
+    assert.equal(rows, ("%d|%d"):format(expect_all_rows(), expect_all_rows()))
+    add("n1", 1)
+    c:kill(table.unpack(c.names))
+    c:start()
+    expect_all_rows()
+    assert.is_true(tonumber(sqlite(file "n3", last)) > tonumber(sqlite(database, last)))
+
+    local whole = cluster.read_file(path)
+    assert.equal(0, (moonclave("backup", "--verify", path)))
+    cluster.write_file(path, whole:sub(1, whole:find("mcB1", 2, true) - 1))
+    assert.matches("it ends before the rows of its SQL tables", select(2, moonclave("restore", path, "--yes")))
+    cluster.write_file(path, assert(c:http("n2", "GET", "/v1/backup")).body)
+    assert.matches("and SQL tables of", run("backup", "--verify", path))
+  end)
+
+  cluster.it("are restored into a cluster of another app, and leave it with a backup that has none", function()
+    local other <close> = cluster.started { nodes = 1, flags = FLAGS }
+    local with, without, address = c.folder .. "/with", c.folder .. "/without", other:address "n1"
+    local count, path = expect_all_rows(), other.nodes.n1.data .. "/tables.db"
+    local function expect_file(wanted, statement)
+      cluster.eventually(wanted, function() return sqlite(path, statement) == wanted, other:log "n1" end)
+    end
+    run("backup", with, "--addr", c:address "n1")
+    run("backup", without, "--addr", address)
+    run("restore", with, "--yes", "--addr", address)
+    expect_file(count .. "|" .. count, SUMMARY)
+    local whole = cluster.read_file(with) -- The dump of a diverged state ends there too.
+    cluster.write_file(with, whole:sub(1, whole:find("mcB1", 2, true) - 1))
+    run("restore", with, "--without-rows", "--yes", "--addr", address)
+    assert.equal(tostring(count + 1), other:http("n1", "POST", "/v1/command/add", '{"rows":1}').body:match "%d+")
+    expect_file("1|" .. count + 1, SUMMARY)
+    run("restore", without, "--yes", "--addr", address)
+    expect_file("_moonclave", "SELECT name FROM sqlite_master")
+    other:kill "n1"
+    other:start "n1"
+    cluster.eventually("the first app", function() return other:http("n1", "PUT", "/kv/a", "1").status == 200 end)
+    run("backup", without, "--addr", address)
+  end)
+
+  cluster.it("are missed with advice by a node that nobody can send them", function()
+    local alone <close> = cluster.new { nodes = 1, flags = FLAGS }
+    alone.app = c.app
+    alone:start()
+    assert.equal(200, alone:http("n1", "POST", "/v1/snapshot", "{}").status)
+    alone:stop "n1"
+    assert(os.remove(alone.nodes.n1.data .. "/tables.db"))
+    alone:launch "n1"
+    for command, wanted in pairs { status = "lacks rows of the SQL tables", health = "and restore a backup" } do
+      cluster.eventually(command, function()
+        local _, text = moonclave(command, "--addr", alone:address "n1")
+        return text:find(wanted), text
+      end)
+    end
+    assert.matches("and restore a backup", alone:log "n1")
+  end)
+
+  cluster.it("are written while another program reads, and their WAL is used again afterwards #extra", function()
+    local held, wal = c.folder .. "/held", file "n1" .. "-wal"
+    local reader = cluster.process("sqlite3", { "-readonly", file "n1", "BEGIN", "SELECT count(*) FROM entries",
+      (".shell touch %s; while test -e %s; do sleep 0.1; done"):format(held, held) }, { log = held .. ".log" })
+    cluster.eventually("the read", function() return uv.fs_stat(held) end)
+    for _ = 1, 50 do add("n1", 5000) end
+    expect_all_rows()
+    local code, text = moonclave("backup", held .. ".backup", "--addr", c:address "n1", "--timeout", "5")
+    assert.matches("the SQL tables are in use", text, code)
+    local size = uv.fs_stat(wal).size
+    os.remove(held)
+    cluster.wait(reader)
+    run("backup", held .. ".backup", "--addr", c:address "n1")
+    for _ = 1, 10 do add("n1", 5000) end
+    expect_all_rows()
+    assert.is_true(size > 32 << 20 and uv.fs_stat(wal).size <= size, size)
+  end)
+
+  cluster.it("keep a node from starting anew beside them", function()
+    c:stop "n4"
+    local folder = cluster.folder()
+    assert(os.rename(file "n4", folder .. "/tables.db"))
+    local code, text = moonclave("start", c.app, "--id=n4", "--data", folder, "--addr", c:address "n4")
+    cluster.remove(folder)
+    assert.same({ 2, true }, { code, text:find "has SQL tables, but no log" ~= nil }, text)
+  end)
+end)
+
+describe("the file of the SQL tables #extra", function()
+  cluster.it("is synced in steps, so that no sync holds up the log", function()
+    local c <close> = cluster.new { nodes = 1, wrap = function(c, _, program, arguments)
+      return "/usr/bin/strace", { "-D", "-f", "-ttt", "-xx", "-s", "0", "-y", "-e", "signal=none", "-e",
+        "trace=pwrite64,fdatasync,fsync", "-o", c.folder .. "/strace", program, table.unpack(arguments) }
+    end }
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, (FSM:gsub("state.count %% 300", "100000")))
+    c:start()
+    for _ = 1, 30 do assert.equal(200, c:http("n1", "POST", "/v1/command/add?timeout=60", '{"rows":20}').status) end
+    assert.equal(200, c:http("n1", "POST", "/v1/sql?timeout=60", '{"sql":"SELECT max(n) FROM entries"}').status)
+    c:stop "n1"
+    local unsynced, written = {}, 0
+    for _, call in ipairs(strace.read(c.folder .. "/strace")) do
+      if (call.path or ""):find "/tables%.db" then
+        local bytes = call.name == "pwrite64" and call.result or 0
+        written, unsynced[call.path] = written + bytes, bytes > 0 and (unsynced[call.path] or 0) + bytes or 0
+        assert.is_true(unsynced[call.path] < 17 << 20, call.path)
+      end
+    end
+    assert.is_true(written > 100 << 20, written)
+  end)
+end)
+
+describe("a table that is dropped and declared again #extra", function()
+  local function app(version, columns)
+    return ([[
+local fsm = { version = %d, commands = {} }
+fsm.sql = %s
+function fsm.commands.put(_, row, ctx) ctx.sql.put("t", row) end
+return fsm
+]]):format(version, columns and ('{ tables = { t = { columns = { %s }, key = { "n" } } } }'):format(columns))
+  end
+
+  cluster.it("has only its new rows, on a node that was away, and after restores with a crash", function()
+    local c <close> = cluster.new { flags = FLAGS }
+    local function run(...)
+      local words = { ... }
+      words[#words + 1] = "--addr=" .. c:address "n1"
+      local code, text = moonclave(table.unpack(words))
+      assert.equal(0, code, text)
+    end
+    local function post(name, path, body)
+      return cluster.eventually(path, function()
+        local answer = c:http(name, "POST", path, body)
+        return answer and answer.status == 200 and answer.body, answer and answer.body
+      end)
+    end
+    local function deploy(version, columns, row)
+      cluster.write_file(c.folder .. "/next.lua", app(version, columns))
+      run("deploy", c.folder .. "/next.lua", "--yes", "--force", "--drop-data")
+      if row then post("n1", "/v1/command/put", row) end
+    end
+    local function restore_and_crash(name)
+      run("restore", c.folder .. name, "--yes")
+      c:kill(table.unpack(c.names))
+      c:start()
+    end
+    local function expect(rows)
+      for _, name in ipairs(c.names) do assert.equal(rows, post(name, "/v1/sql", '{"sql":"SELECT n, a FROM t"}')) end
+    end
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, app(1))
+    c:start()
+    run("backup", c.folder .. "/without")
+    deploy(2, 'n = "integer", a = "string"', '{"n":1,"a":"x"}')
+    run("backup", c.folder .. "/with")
+    c:kill "n3"
+    deploy(3)
+    for _, name in ipairs { "n1", "n2" } do post(name, "/v1/snapshot", "{}") end
+    deploy(4, 'n = "string", a = "integer"', '{"n":"k","a":2}')
+    c:start "n3"
+    expect '[{"a":2,"n":"k"}]'
+    restore_and_crash "/without"
+    deploy(5, 'n = "integer", a = "boolean"', '{"n":3,"a":true}')
+    expect '[{"a":true,"n":3}]'
+    restore_and_crash "/with"
+    expect '[{"a":"x","n":1}]'
+  end)
+end)

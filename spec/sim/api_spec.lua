@@ -1,0 +1,323 @@
+-- api.lua in the test kit: the server of a real node, on virtual time.
+local shell = require "support.shell"
+local sim = require "moonclave.sim"
+
+local FSM = [[
+local fsm = { commands = {}, queries = {}, arguments = { add = { by = { type = "integer", required = true } } } }
+function fsm.init() return { total = 0, ticks = {} } end
+function fsm.commands.add(state, command)
+  state.total = state.total + command.by
+  return state.total
+end
+function fsm.commands.tick(state, tick) table.insert(state.ticks, tick) end
+function fsm.commands.reset(state) state.total = 0 end
+function fsm.queries.total(state) return state.total end
+function fsm.queries.me(_, _, ctx) return ctx.user.id end
+return fsm]]
+
+local API = [[
+local cluster, http = require "moonclave.cluster", require "moonclave.http"
+local routes, events = {}, {}
+routes["POST /add/:by"] = function(r) return cluster.relay("add", { by = r.params.by }) end
+routes["POST /twice"] = function()
+  assert(cluster.propose("add", { by = 1 }))
+  sleep(1000)
+  return 201, { total = assert(cluster.propose("add", { by = 10 })) }, { ["set-cookie"] = { "a=1; Path=/", "b=2" } }
+end
+routes["POST /session"] = function() return 200, assert(cluster.session()):propose("add", { by = 2 }) end
+routes["PUT /echo/*rest"] = function(r)
+  return 200, { rest = r.params.rest, query = r.query, body = r:json(), x = r.headers.x, address = r.address }
+end
+routes["PUT /size"] = function(r) return 200, r.body .. r.body end
+routes["GET /broken"] = function(r) return 200, r.no.such end
+routes["GET /call"] = function()
+  local response, err = http.request { url = "https://pay.test/a", json = { n = 1 }, headers = { Key = "k" },
+    timeout_ms = 2000, bytes_max = 100 }
+  return 200, response and { response.status, response.headers.x, response:json() } or { err.code, err.message }
+end
+routes["GET /node"] = function()
+  return 200, { id = cluster.status().id, time = os.time(), year = os.date "!%Y", random = math.random(1 << 40),
+    members = cluster.members() ~= nil, events = events, token = require "moonclave.crypto".token() }
+end
+routes["GET /admin"] = function() return 200, cluster.admin "snapshot" end
+routes["GET /luv"] = function() return 200, require "luv".hrtime() end
+routes["GET /total"] = function() return 200, cluster.live "total" end
+routes["GET /count"] = function()
+  return 200, function(send)
+    send("a\nb", { event = "first" })
+    sleep(60000)
+    send { n = 2 }
+  end
+end
+return { routes = routes, access = { reset = "operate", tick = "internal" },
+  on_event = function(event) events[event.type] = true end }]]
+
+local TASKS = [[
+local cluster = require "moonclave.cluster"
+return { tasks = {
+  tick = function(task)
+    while true do
+      sleep(600 * 1000)
+      assert(task:propose("tick", cluster.status().id))
+    end
+  end,
+  bad = function() error "oops" end,
+} }]]
+
+local SIGN_IN = [[
+local crypto, jwt = require "moonclave.crypto", require "moonclave.jwt"
+local own = { secret = moonclave.secret "KEY", cookie = "who", lifetime_s = 100 }
+local hash = crypto.hash_password "right"
+return { public = true, secrets = { "KEY" }, access = { me = "user" }, authenticate = jwt.verifier(own), routes = {
+  ["POST /sign-in"] = function(r)
+    if not crypto.verify_password(r.body, hash) then return 401 end
+    local token = jwt.sign({ sub = "ann" }, own)
+    return 200, token, { ["set-cookie"] = moonclave.cookie("who", token) }
+  end,
+  ["GET /who"] = function(r) return 200, { r.user and r.user.id or (require "guest"), own.secret } end,
+} }]]
+
+describe("api.lua in the test kit", function()
+  local folder, apps = nil, 0
+  setup(function() folder = shell.folder() end)
+  teardown(function() folder.remove() end)
+
+  local function start(api, options, files)
+    apps, options = apps + 1, options or {}
+    options.app = folder.path .. "/" .. apps
+    shell.must("mkdir '%s'", options.app)
+    shell.write(options.app .. "/fsm.lua", FSM)
+    if api then shell.write(options.app .. "/api.lua", api) end
+    for path, text in pairs(files or {}) do
+      shell.must("mkdir -p \"$(dirname '%s/%s')\"", options.app, path)
+      shell.write(options.app .. "/" .. path, text)
+    end
+    return sim.cluster(options)
+  end
+
+  local function answer(c, request)
+    local response = assert(c:request(request))
+    return { response.status, response:json() }
+  end
+
+  local function refusal(c, request)
+    local response = assert(c:request(request))
+    return response.status .. " " .. response:json().error.code
+  end
+
+  it("routes and decodes a request as a node does", function()
+    local c <close> = start(API)
+    assert.same({ 200, { rest = "a b/c", query = { k = "1", q = "é&" }, body = { 1 << 62 }, x = "5",
+      address = "127.0.0.1" } }, answer(c, { method = "PUT", path = "/echo/a%20b/c?k=1", query = { q = "é&" },
+      json = { 1 << 62 }, headers = { X = 5 } }))
+    assert.same({ 200, 3 }, answer(c, { method = "POST", path = "/add/3" }))
+    assert.equal("400 bad_request", refusal(c, { method = "POST", path = "/add/three" }))
+    assert.equal("405 bad_request", refusal(c, { path = "/add/3" }))
+    assert.equal("404 not_found", refusal(c, { path = "/nothing" }))
+    assert.equal("500 internal", refusal(c, { path = "/broken" }))
+    assert.matches("^n%d error: .*GET /broken failed: api.lua:14: ", c:log()[1])
+    local large = ("x"):rep(900000)
+    assert.is_true(c:request { method = "PUT", path = "/size", body = large }.body == large .. large)
+    assert.equal(413, c:request { method = "PUT", path = "/size", body = large:rep(40) }.status)
+  end)
+
+  it("serves commands and queries under /v1/, also without an api.lua", function()
+    local c <close> = start(nil)
+    for total, node in ipairs { "n1", "n2", "n3" } do
+      assert.same({ 200, total }, answer(c, { path = "/v1/command/add", json = { by = 1 }, node = node }))
+    end
+    assert.same({ 200, 3 }, answer(c, { path = "/v1/query/total" }))
+    assert.matches("'by' is missing", c:request { method = "POST", path = "/v1/command/add" }.body)
+    assert.is_table(c:request { path = "/v1/openapi.json" }:json().paths["/v1/command/add"])
+  end)
+
+  it("refuses the commands and routes of api.require_key without a key", function()
+    local function with(value) return (API:gsub("return { routes", "return { require_key=" .. value .. ", routes")) end
+    local function statuses(c, headers)
+      local list = { "POST /v1/command/add", "POST /v1/command/reset", "POST /add/1", "PUT /size", "GET /node" }
+      for i, line in ipairs(list) do
+        local method, path = line:match "(%u+) (.*)"
+        list[i] = c:request { method = method, path = path, json = i == 1 and { by = 1 } or nil,
+          headers = headers and { ["idempotency-key"] = line } }.status
+      end
+      return list
+    end
+    local some <close>, keyed = start(with '{ "add", "POST /add/:by" }'), { 200, 200, 200, 200, 200 }
+    assert.same({ 400, 200, 400, 200, 200 }, statuses(some))
+    assert.same({ 200, 0 }, answer(some, { path = "/v1/query/total" }))
+    assert.same(keyed, statuses(some, true))
+    assert.same({ 200, 1 }, answer(some, { path = "/v1/command/add", json = { by = 0 }, headers = {
+      ["moonclave-session"] = some:request { method = "POST", path = "/v1/sessions" }:json().session,
+      ["moonclave-sequence"] = 1 } }))
+    local paths = some:request { path = "/v1/openapi.json" }:json().paths
+    assert.is_true(paths["/v1/command/add"].post.parameters[1].required)
+    assert.is_true(paths["/add/{by}"].post.parameters[2].required)
+    local all <close> = start(with "true")
+    assert.same({ 400, 400, 400, 400, 200 }, statuses(all))
+    assert.same(keyed, statuses(all, true))
+    assert.error_matches(function() start(with '{ "POST /add" }') end, "require_key names `POST /add`, but")
+    assert.error_matches(function() start(with "{ add = true }") end, "require_key is true, or a list")
+  end)
+
+  it("sends a comment every 15 seconds on an idle live query", function()
+    local c <close> = start(nil)
+    local stream = c:request { path = "/v1/query/total?live" }
+    assert.equal(0, stream:next_event():json())
+    assert.is_nil(stream:next_event(46))
+    assert.equal(3, select(2, stream.body:gsub("\n:\n", "")))
+  end)
+
+  it("does each command of a request once, when its key is repeated after a crash", function()
+    local c <close> = start(API)
+    local twice = { method = "POST", path = "/twice", headers = { ["idempotency-key"] = "k" } }
+    local first, leader = c:start_request(twice), c:leader()
+    c:run(0.9)
+    assert.equal(1, c:query "total")
+    c:crash(leader)
+    assert.equal("unknown", select(2, c:wait(first)).outcome)
+    assert.equal("unavailable", select(2, c:request { path = "/node", node = leader }).code)
+    c:settle()
+    local response = assert(c:request(twice))
+    assert.same({ 201, { total = 11 }, { a = "1", b = "2" } }, { response.status, response:json(), response.cookies })
+    c:restart(leader)
+    c:settle()
+    twice.node = leader
+    assert.same({ 201, { total = 11 } }, answer(c, twice))
+    assert.matches("idempotency_conflict", refusal(c, { method = "POST", path = "/add/1", headers = twice.headers }))
+    assert.same({ 200, 13 }, answer(c, { method = "POST", path = "/session" }))
+  end)
+
+  it("has the commands of handlers in its history", function()
+    local model = { init = function() return 0 end, step = function(total, op)
+      total = total + (op.arguments.by or 0)
+      return op.result == total, total
+    end }
+    local c <close> = start(API, { model = model })
+    c:propose("add", { by = 5 })
+    c:request { method = "POST", path = "/twice" }
+    assert.equal(16, c:query "total")
+    assert.linearizable(c:history())
+  end)
+
+  it("applies the roles of tokens and api.access", function()
+    local c <close> = start(API, { secret = true })
+    local function status(path, role)
+      return c:request { path = path, body = "", token = role and c:token(role) }.status
+    end
+    assert.same({ 401, 403, 200 }, { status "/add/1", status("/add/1", "read"), status("/add/1", "write") })
+    assert.same({ 403, 200 }, { status("/v1/command/reset", "write"), status("/v1/command/reset", "operate") })
+    assert.equal(403, status("/v1/command/tick", "admin"))
+  end)
+
+  it("runs an app with sign-in, secrets, files and rocks, whose tokens expire in virtual time", function()
+    local key = ("k"):rep(32)
+    local c <close> = start(SIGN_IN, { nodes = 1, secret = true, secrets = { KEY = key } },
+      { ["public/index.html"] = "<p>hello", ["lua_modules/share/lua/5.4/guest.lua"] = "return 'nobody'" })
+    assert.equal("<p>hello", c:request { path = "/" }.body)
+    assert.same({ 200, { "nobody", key } }, answer(c, { path = "/who" }))
+    local signed = assert(c:request { path = "/sign-in", body = "right" })
+    local me = { path = "/v1/query/me", token = signed.body }
+    assert.same({ 200, "ann" }, answer(c, me))
+    assert.equal("ann", c:request { path = "/who", headers = { cookie = "who=" .. signed.cookies.who } }:json()[1])
+    assert.equal("403 forbidden", refusal(c, { path = "/v1/query/total", token = signed.body }))
+    assert.equal("401 unauthorized", refusal(c, { path = "/v1/query/me" }))
+    c:run(120)
+    assert.equal("401 unauthorized", refusal(c, me))
+  end)
+
+  it("runs tasks on the leader, on virtual time, and those of a new version after a deploy", function()
+    local c <close> = start(TASKS)
+    local old = c:leader()
+    c:run(1250)
+    assert.same({ old, old }, c:state(old).ticks)
+    assert.matches("task bad failed.*oops", c:log()[1])
+    assert.is_true(c:status(old).tasks[1].failures > 40)
+    c:isolate(old)
+    c:run(10)
+    c:heal()
+    c:run(650)
+    assert.not_equal(old, c:leader())
+    assert.same({ old, old, c:leader() }, c:state(c:leader()).ticks)
+    assert.same({}, c:status(old).tasks)
+    assert(c:deploy { ["fsm.lua"] = FSM, ["api.lua"] = TASKS:gsub("cluster.status%(%).id", '"new"') })
+    c:run(650)
+    assert.same({ "new" }, { table.unpack(c:state(c:leader()).ticks, 4) })
+  end)
+
+  it("gives a handler the node's reports and events, the virtual clock, and random numbers from the seed", function()
+    local function seen(seed)
+      local c <close> = start(API, { seed = seed })
+      local before = c:request { path = "/node", node = "n2" }:json()
+      c:run(100)
+      assert.near(100, c:request { path = "/node", node = "n2" }:json().time - before.time, 1)
+      return before
+    end
+    local first = seen(1)
+    assert.same({ "n2", "2023", true, true }, { first.id, first.year, first.members, first.events.ready })
+    assert.same(first, seen(1))
+    local second = seen(2)
+    assert.not_equal(first.random, second.random)
+    assert.not_equal(first.token, second.token)
+  end)
+
+  it("lets the spec answer moonclave.http", function()
+    local given, call
+    local c <close> = start(API, { http = function(one)
+      call = one
+      return given
+    end })
+    local function outcome(with)
+      given = with
+      return c:request { path = "/call" }:json()
+    end
+    assert.same({ 402, "y", { ok = false } }, outcome { status = 402, headers = { X = "y" }, json = { ok = false } })
+    assert.same({ "POST", "https://pay.test/a", { n = 1 } }, { call.method, call.url, call:json() })
+    assert.same({ key = "k", ["content-type"] = "application/json", ["user-agent"] = "moonclave" }, call.headers)
+    assert.same({ "http_failed", "refused" }, outcome { error = "refused" })
+    assert.equal("http_too_large", outcome { body = ("x"):rep(101) }[1])
+    local began = c:now()
+    assert.equal("http_timeout", outcome { seconds = 60 }[1])
+    assert.near(2, c:now() - began, 0.01)
+    assert.error_matches(function() outcome(nil) end, "calls POST https://pay.test/a, and the spec gives no answer")
+    assert.error_matches(function() outcome { stauts = 1 } end, "did you mean status")
+    assert.equal(200, outcome { json = 1, headers = { x = "" } }[1])
+  end)
+
+  it("follows streams", function()
+    local c <close> = start(API)
+    for total, path in ipairs { "/total", "/v1/query/total?live" } do
+      local stream = assert(c:request { path = path })
+      assert.equal(total - 1, stream:next_event():json())
+      assert.same({ nil, "timeout" }, { stream:next_event(0.1) })
+      c:propose("add", { by = 1 })
+      assert.equal(total, stream:next_event():json())
+    end
+    local stream = assert(c:request { path = "/count" })
+    assert.same({ event = "first", data = "a\nb" }, stream:next_event())
+    c:run(60)
+    assert.same({ n = 2 }, stream:next_event():json())
+    assert.same({ nil, "ended" }, { stream:next_event() })
+  end)
+
+  it("says what it does not do, and what is wrong with a request", function()
+    local c <close> = start(API)
+    for text, request in pairs {
+      ["GET /metrics: the test kit does not serve the routes for operators"] = { path = "/metrics" },
+      ["POST /v1/snapshot: the test kit does not serve"] = { path = "/v1/snapshot", body = "" },
+      ['cluster.admin "snapshot", which the test kit does not do'] = { path = "/admin" },
+      ["a request has no option heders: did you mean headers"] = { path = "/", heders = {} },
+      ["a request needs a path"] = { path = "a b" },
+      ["a request: body must be a string"] = { path = "/", body = {} },
+      ["there is no node n9"] = { path = "/", node = "n9" },
+    } do
+      assert.error_matches(function() c:request(request) end, text)
+    end
+    assert.equal(500, c:request { path = "/luv" }.status)
+    assert.matches("the test kit cannot run luv", c:log()[1])
+    assert.error_matches(function() c:token "read" end, "secret = true")
+    assert.error_matches(function() start "return { routes = 1 }" end, "api.routes must be a table")
+    local without <close> = start("error 'not loaded'", { api = false })
+    assert.equal(1, without:propose("add", { by = 1 }))
+    assert.error_matches(function() without:request { path = "/" } end, "leave out `api = false`")
+  end)
+end)

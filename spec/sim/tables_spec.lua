@@ -1,0 +1,55 @@
+-- The SQL tables under all faults. spec/native/sim/rows.c compares each node's file with a model.
+local search = require "sim.search"
+local sim = require "moonclave.sim"
+
+local APP = "spec/sim/tables"
+
+describe("SQL tables under all faults #seeds", function()
+  it("equal the model on every node, through crashes, damage, copies and repairs", function()
+    local seeds = math.max(search.budget() // 80, 5)
+    local found = search.seeds { first = 1, last = seeds, app = APP, divergence = true }
+    assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
+    for _, met in ipairs { "ahead", "copied" } do
+      assert.is_true(found.sums["coverage.tables_" .. met] > 0, met)
+    end
+  end)
+
+  it("are restored from backups, with their rows or without", function()
+    local seeds = math.max(search.budget() // 80, 4)
+    local found = search.seeds { first = 1, last = seeds, machine = "lua", app = "spec/sim/app_rows", restores = true }
+    assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
+    assert.is_true(found.sums["coverage.tables_restored"] > 0)
+    assert.is_true(found.sums["coverage.tables_queued"] > 0, "commands go on during a long write")
+  end)
+
+  it("follow a deploy that adds a table and a column, and changes indexes", function()
+    local file <close> = assert(io.open(APP .. "/fsm.lua"))
+    local changed = file:read "a":gsub("return fsm", [[
+      fsm.version = 2
+      fsm.sql.tables.entries.columns.added = "string?"
+      fsm.sql.tables.entries.indexes = { { "added", "n" } }
+      fsm.sql.tables.later = { columns = { id = "string" }, key = { "id" } }
+      function fsm.migrate(state, _, ctx)
+        ctx.sql.put("later", { id = "" })
+        ctx.sql.put("entries", { account = "", n = 0, order = "", added = "yes" })
+        return state
+      end
+      return fsm]])
+    local path = os.tmpname()
+    os.remove(path)
+    path = path .. ".lua"
+    finally(function() os.remove(path) end)
+    assert(io.open(path, "w")):write(changed):close()
+    for seed = 1, math.max(search.budget() // 100, 2) do
+      local result = sim.run { app = APP, deploy = path, seed = seed }
+      assert(result.ok, sim.report(result))
+    end
+  end)
+
+  it("are copied from a leader whose file is ahead of its state, and to a node that knows an old leader", function()
+    for _, seed in ipairs { 26, 64 } do
+      local result = sim.run { app = APP, divergence = true, seed = seed }
+      assert(result.ok, sim.report(result))
+    end
+  end)
+end)

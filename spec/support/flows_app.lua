@@ -1,0 +1,19 @@
+-- The fsm.lua of an app whose workflows wait, branch and are parked, for the specs of the page and the prompt.
+return [[
+local fsm = require "moonclave.app" { version = 1 }
+local flows = fsm.use("flows", require "moonclave.workflows")
+function flows.define.trip(flow, trip)
+  flow:all { function() return flow:call("hotel", trip) end,
+    function() flow:sleep(86400000) end }
+end
+function flows.define.ask(flow)
+  flow:now()
+  local answer = flow:wait("answer") -- <img src=//evil.test/line>
+  return answer.text:upper()
+end
+function fsm.init()
+  for i = 1, 60 do flows.start { id = ("a%02d"):format(i), name = "ask" } end
+  return {}
+end
+return fsm
+]]

@@ -1,0 +1,20 @@
+-- The token "ann" is the user ann.
+local cluster = require "moonclave.cluster"
+local api = { public = true, routes = {}, access = { mine = "user", secret = "admin" } }
+
+function api.authenticate(request)
+  local token = (request.headers.authorization or ""):match "^Bearer (.+)"
+  return token and { id = token }
+end
+
+api.routes["GET /count"] = function(request)
+  return 200, assert(cluster.sql("SELECT count(*) AS count, :user AS user FROM notes WHERE owner = :owner",
+    { owner = request.query.owner }))
+end
+
+api.routes["GET /query/:name"] = function(request)
+  return 200, assert(cluster.query(request.params.name, request.query, { timeout = 600 }))
+end
+api.routes["GET /live/:name"] = function(request) return 200, cluster.live(request.params.name, request.query) end
+
+return api

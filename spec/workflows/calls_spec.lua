@@ -1,0 +1,128 @@
+-- Outside calls, as workers see them.
+local apps = require "workflows.support"
+
+local function caller(action_options)
+  return apps.new('function flows.define.main(flow, options) return flow:call("x", flow.id, options) end',
+    ("{ actions = { x = %s } }"):format(action_options or "{}"))
+end
+
+local function ids(calls)
+  local list = {}
+  for i, call in ipairs(calls) do list[i] = call.id end
+  return table.concat(list, " ")
+end
+
+describe("a call", function()
+  it("is repeated with the same key after a worker has died, and one answer counts", function()
+    local app = caller "{ lease_ms = 1000, retry_ms = 1 }"
+    app:start "w"
+    local first = app:take "x"[1]
+    app:pass(900)
+    assert.is_nil(app:answer(first, { renew = true }))
+    app:pass(900)
+    assert.same({}, app:take "x")
+    app:pass(100)
+    assert.equal("lease_ended", app:answer(first, { result = "late" }))
+    local second = app:take "x"[1]
+    assert.same({ first.key, 2 }, { second.key, second.attempt })
+    assert.equal("lease_ended", app:answer(first, { result = "late" }))
+    assert.is_nil(app:answer(second, { result = "right" }))
+    assert.equal("call_ended", app:answer(second, { result = "twice" }))
+    assert.equal("right", app:get "w".result)
+  end)
+
+  it("pauses twice as long after each failure, and fails after its tries", function()
+    local app = caller()
+    app:start("w", { tries = 4, retry_ms = 1000 })
+    for _, pause_ms in ipairs { 1000, 2000 } do
+      app:answer(app:take "x"[1], { failure = "busy" })
+      app:pass(pause_ms - 10)
+      assert.same({ {}, "busy" }, { app:take "x", app:get "w".waits[1].failure })
+      app:pass(pause_ms // 4 + 10)
+    end
+    app:answer(app:take "x"[1], { failure = "busy" })
+    app:must("flows.retry", { id = "w" })
+    app:answer(app:take "x"[1], { failure = "down" })
+    assert.same({ code = "call_failed", message = "the last of 4 attempts of x failed: down" }, app:get "w".error)
+  end)
+
+  it("goes on after an answer that is too large or malformed", function()
+    local app = caller "{ retry_ms = 1 }"
+    app:start "w"
+    local call = app:take "x"[1]
+    assert.equal("bad_request", app:answer(call, { error = { message = "no code" } }))
+    assert.equal("bad_request", app:answer(call, { result = 1, failure = "both" }))
+    assert.equal("too_large", app:answer(call, { result = ("x"):rep(300000) }))
+    assert.matches("the result has 300002 bytes", app:get "w".waits[1].failure)
+    app:answer(app:take "x"[1], { result = false })
+    assert.is_false(app:get "w".result)
+  end)
+
+  it("is taken by the command that answers the call before it", function()
+    local app = apps.new 'function flows.define.main(flow) flow:call "x" flow:call "y" end'
+    for i = 1, 3 do app:start("w" .. i) end
+    local answers = {}
+    for i, call in ipairs(app:take "x") do answers[i] = { key = call.key, attempt = call.attempt } end
+    local reply = app:must("flows.work", { answers = answers, actions = { "x", "y" }, take = 2, lease_ms = 50 })
+    assert.same({ "w1 w2", 50, true }, { ids(reply.calls), reply.calls[1].lease_ms, reply.more })
+  end)
+
+  it("changes the result of flows.ready, also if a worker has missed the moment without calls", function()
+    local app, query = caller(), { actions = { "y", "x" } }
+    assert.is_false(app:query("flows.ready", query))
+    app:start "a"
+    local seen = assert(app:query("flows.ready", query))
+    app:take "x"
+    app:start "b"
+    assert.not_equal(seen, assert(app:query("flows.ready", query)))
+  end)
+
+  it("whose workflow fails the whole command is parked, and the others go on", function()
+    local app = apps.new [[
+      function flows.define.main(flow, size) return flow:call "x" or ("x"):rep(size) .. ("y"):rep(size) end]]
+    app:start("bad", 9 << 20)
+    app:start("good", 1)
+    local answers = {}
+    for i, call in ipairs(app:take "x") do answers[i] = { key = call.key, attempt = call.attempt } end
+    assert.equal("command_failed", app:refusal("flows.work", { answers = answers }))
+    app:must("flows.work", { answers = answers, careful = true })
+    app:pass(0, true)
+    assert.same({ "parked", "done" }, { app:get "bad".status, app:get "good".status })
+  end)
+end)
+
+describe("limits", function()
+  it("of concurrency count for each group, and the groups take turns", function()
+    local app = caller "{ concurrency = 2 }"
+    for _, id in ipairs { "a1", "a2", "a3", "a4", "b1" } do app:start(id, { group = id:sub(1, 1) }) end
+    local calls = app:take "x"
+    assert.equal("a1 b1 a2", ids(calls))
+    app:must("flows.cancel", { id = "a1", force = true })
+    assert.is_false(app:query("flows.ready", { actions = { "x" } }))
+    app:answer(calls[1], {})
+    assert.equal("a3", ids(app:take "x"))
+  end)
+
+  it("of rate count the attempts in any period, and not those that waited for a worker", function()
+    local app = caller "{ rate = 2, per_ms = 1000 }"
+    for i = 1, 5 do app:start("w" .. i) end
+    app:pass(5000)
+    assert.equal(1, #app:must("flows.work", { actions = { "x" } }).calls)
+    app:pass(500)
+    assert.equal("w2", ids(app:take "x"))
+    app:pass(500)
+    assert.equal("w3", ids(app:take "x"))
+  end)
+
+  it("change for the calls that wait, by a deploy", function()
+    local app = caller "{ concurrency = 1 }"
+    for i = 1, 3 do app:start("w" .. i) end
+    assert.equal("w1", ids(app:take "x"))
+    assert(app:deploy 'function flows.define.main(flow) flow:call "x" end')
+    assert.equal("w2 w3", ids(app:take "x"))
+  end)
+
+  it("must be valid", function()
+    assert.error_matches(function() caller "{ concurrency = 0 }" end, "actions.x: the option concurrency must be an")
+  end)
+end)
