@@ -29,6 +29,7 @@ local different = {
   { "COMMAND", "only the list and COUNT, without the positions of keys", "COMMAND INFO get" },
   { "CONFIG", "only GET, of a few names; `moonclave config` changes settings", "CONFIG SET timeout 0" },
   { "INFO", "has the fields that clients read, and some of Moonclave", "INFO commandstats" },
+  { "MEMORY", "only USAGE, which estimates the memory of the key in this app", "MEMORY DOCTOR" },
   { "READONLY READWRITE", "allows or ends stale reads; Redis has it only in a cluster", "NAME" },
   { "WAIT", "answers at once, because a write is on a majority before its reply", "WAIT 1 -1" },
   { "MULTI", "a wrong subcommand of any command fails in EXEC, and does not abort it", "MULTI; CLIENT NO; DISCARD" },
@@ -58,7 +59,7 @@ local different = {
   { "XADD", NODES, numbered(60, "XADD k MAXLEN ~ 1 #" .. times(10, "field value") .. "; ") .. "XLEN k" },
   { "XTRIM", NODES, numbered(60, "XADD k #" .. times(10, "field a-longer-value") .. "; ") .. "XTRIM k MAXLEN ~ 1" },
   { "XGROUP SCRIPT", "no HELP", "NAME HELP" },
-  { "XINFO", "no HELP. `radix-tree-nodes` is an estimate", "XINFO HELP" },
+  { "XINFO", "no HELP. `radix-tree-nodes` is an estimate. It also has RETURNED, for `moonclave export`", "XINFO HELP" },
   { "FUNCTION", "no DUMP, HELP, RESTORE and STATS", "FUNCTION STATS" },
   { "EVAL EVAL_RO", BUDGET .. ". Syntax errors have other words", "NAME " .. SCRIPT .. " 0" },
   { "EVALSHA EVALSHA_RO", BUDGET, "SCRIPT LOAD " .. SCRIPT .. "; NAME " .. SHA .. " 0" },
@@ -71,7 +72,7 @@ local missing = {
   ["FAILOVER PSYNC REPLCONF REPLICAOF ROLE SLAVEOF SYNC"] = "Raft replicates and elects; see `moonclave status`",
   ["BGREWRITEAOF BGSAVE LASTSAVE SAVE"] = "every write is on disk; see `moonclave backup`",
   ["DUMP RESTORE"] = "they use the format of Redis' files",
-  ["DEBUG LATENCY MEMORY MONITOR OBJECT SLOWLOG"] =
+  ["DEBUG LATENCY MONITOR OBJECT SLOWLOG"] =
     "about Redis' internals; see `moonclave top` and `moonclave inspect log`",
   ["GEOADD GEODIST GEOHASH GEOPOS GEOSEARCH GEOSEARCHSTORE"] = "left out to keep the app small",
   ["GEORADIUS GEORADIUS_RO GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO"] = "left out to keep the app small",
