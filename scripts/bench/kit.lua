@@ -181,8 +181,8 @@ function M.fill(c, keys, size)
   M.settle(c)
 end
 
--- work: { clients, keys, size, pipeline, gets, seconds }. Returns { count, rate, p50_ms, p99_ms, server_us, client_us,
--- resident, disk_bytes }; the processor times are per operation.
+-- work: { clients, keys, size, pipeline, gets, seconds }. Returns { count, rate, p50_ms, p99_ms, max_ms, server_us,
+-- client_us, resident, disk_bytes }; the processor times are per operation.
 function M.measure(c, work)
   local load <close> = connect(c, work)
   local seconds, operation = work.seconds or options.seconds, work.gets and "get" or "put"
@@ -207,7 +207,7 @@ function M.measure(c, work)
   local count = figures.succeeded
   assert(count > 0, "no request succeeded")
   return { count = count, rate = count / seconds, p50_ms = figures.p50_ms, p99_ms = figures.p99_ms,
-    server_us = server * 1e6 / count, client_us = client * 1e6 / count, resident = resident,
+    max_ms = figures.max_ms, server_us = server * 1e6 / count, client_us = client * 1e6 / count, resident = resident,
     disk_bytes = disk and disk_bytes(c) - disk }
 end
 

@@ -26,20 +26,25 @@ end
 
 -- ---- Moonclave ----
 
--- options: flags, program.
+-- options: flags, program, and history, which replaces HISTORY in the app.
 function M.moonclave(scale, options)
   local c = systems.moonclave { app = "scripts/bench/tpcb", program = options.program,
     flags = { "--state-bytes-max=0", table.unpack(options.flags) } }
+  if options.history then
+    c.app = c.folder .. "/tpcb.lua"
+    cluster.write_file(c.app, (cluster.read_file "scripts/bench/tpcb/fsm.lua":gsub('HISTORY = "state"',
+      ("HISTORY = %q"):format(options.history))))
+  end
   local function call(path, body)
     local answer = assert(c:http(c:leader(), "POST", path .. "?timeout=60", body))
     assert(answer.status == 200, answer.body)
     return answer.body
   end
   c.protocol, c.over_http = native.random_json, true
-  function c.requests(key) -- the load generator needs a key in each request, and the node ignores this header
+  function c.requests(key)
     local body = ('{"account":<1 %d>,"teller":<1 %d>,"branch":<1 %d>,"delta":<-5000 5000>}'):format(ACCOUNTS * scale,
       TELLERS * scale, scale)
-    return (systems.http("POST", "/v1/command/transact", body):gsub("\r\n", "\r\nx-key: " .. key .. "\r\n", 1))
+    return systems.keyed_post("/v1/command/transact", body, key)
   end
   function c.load()
     c:start()
@@ -50,6 +55,11 @@ function M.moonclave(scale, options)
     return kit.measure(c, { clients = clients, keys = 1, size = 0, seconds = seconds })
   end
   function c.sum(name, column)
+    if name == "history" and options.history == "sql" then
+      local sum, rows = call("/v1/sql", '{"sql":"SELECT sum(delta) AS a, count(*) AS b FROM history"}')
+        :match '"a":(%-?%d+),"b":(%d+)'
+      return tonumber(sum), tonumber(rows)
+    end
     local total, rows = 0, 0
     repeat
       local after = rows

@@ -15,10 +15,10 @@ local function expect(c, found, form)
 end
 
 function M.moonclave(c)
-  function c.requests(key, value) return rpc("push", { body = body(key, value) }) end
-  c.job, c.take, c.ack = native.rpc_job, rpc("take", {}), rpc("ack", {}):sub(1, -2)
+  function c.requests(key, value) return rpc("queue.push", { body = body(key, value) }) end
+  c.job, c.take, c.ack = native.rpc_job, rpc("queue.take", {}), rpc("queue.ack", {}):sub(1, -2)
   function c.verify()
-    expect(c, c:http("n1", "GET", "/v1/query/counts").body, '{"dead":0,"done":N,"pushed":N,"ready":0}')
+    expect(c, c:http("n1", "GET", "/v1/query/queue.counts").body, '{"dead":0,"done":N,"pushed":N,"ready":0}')
   end
 end
 

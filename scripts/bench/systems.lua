@@ -44,6 +44,11 @@ function M.http(method, path, body)
   return ("%s %s HTTP/1.1\r\nhost: 127.0.0.1\r\n%s\r\n%s"):format(method, path, length, body or "")
 end
 
+-- Returns a POST for the load generator, which needs a key in each request. The node ignores the header that has it.
+function M.keyed_post(path, body, key)
+  return (M.http("POST", path, body):gsub("\r\n", "\r\nx-key: " .. key .. "\r\n", 1))
+end
+
 -- Makes the load call the command and the query over HTTP.
 function M.use_http(c)
   c.over_http = true

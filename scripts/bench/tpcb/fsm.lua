@@ -3,6 +3,12 @@ local fsm = { version = 1, commands = {}, queries = {} }
 
 local ACCOUNTS, TELLERS = 100000, 10 -- of each branch
 local FILLER = (" "):rep(84) -- pgbench fills this column only in the accounts
+local HISTORY = "state" -- where the history is: "state", "sql" or "none"
+
+if HISTORY == "sql" then
+  fsm.sql = { tables = { history = { key = { "id" }, columns = { id = "integer", teller = "integer", branch = "integer",
+    account = "integer", delta = "integer", time = "integer" } } } }
+end
 
 function fsm.init() return { accounts = {}, tellers = {}, branches = {}, history = {} } end
 
@@ -22,8 +28,13 @@ function fsm.commands.transact(state, command, ctx)
   account.balance = account.balance + delta
   teller.balance = teller.balance + delta
   branch.balance = branch.balance + delta
-  table.insert(state.history,
-    { teller = command.teller, branch = command.branch, account = command.account, delta = delta, time = ctx.time })
+  if HISTORY == "state" then
+    table.insert(state.history,
+      { teller = command.teller, branch = command.branch, account = command.account, delta = delta, time = ctx.time })
+  elseif HISTORY == "sql" then
+    ctx.sql.put("history", { id = ctx.index, teller = command.teller, branch = command.branch,
+      account = command.account, delta = delta, time = ctx.time })
+  end
   return account.balance
 end
 

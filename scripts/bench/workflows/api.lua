@@ -1,0 +1,1 @@
+return { actions = { add = function(n) return n + 1 end } }
