@@ -158,7 +158,7 @@ $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/bindings/simcore.o $(SIM_OBJ) $(ARC
 
 # The test kit has the Lua library inside, as the program has. The Lua states of an app do not see the search path of the
 # program that runs a spec, and the launcher of a rock sets that path only for itself.
-$(BUILD)/lua/moonclave/fsm.so $(BUILD)/lua/moonclave/simcore.so: $(BUILD)/embedded.o
+$(BUILD)/lua/moonclave/fsm.so $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/embedded.o
 
 # The test kit runs the server of a node (src/bindings/sim/front.c).
 $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so: \
