@@ -46,8 +46,6 @@ return {
     "what is no list has no two elements",
   ["host/core/answer.c admin_request_read remove: mp_read_string(&reader, action)"] =
     "what is no text is the name of no action",
-  ["host/members/bootstrap.c bootstrap_init never: count == 0"] =
-    "bootstrap_begin refuses an empty list in its own words; a member's is never looked at",
   ["host/requests/forward.c remaining_ms bound: waiter->deadline_us > host->now_us"] = EQUAL,
   ["host/requests/forward.c remaining_ms bound: left_ms > 0"] =
     "who is due has been told earlier in the turn, by the same reading of the clock: some time is left",
@@ -203,8 +201,8 @@ return {
   ["host/members/admin.c unknown_argument remove: count > 0"] = WHOLE,
   ["host/members/admin.c unknown_argument bound: count > 0"] = WHOLE,
   ["host/members/admin.c unknown_argument remove: mp_skip(&reader, &value)"] = WHOLE,
-  ["host/members/members.c recovered_from remove: first_configuration.size == 0"] = SPEED,
-  ["host/members/members.c recovered_from remove: " ..
+  ["host/members/members.c cluster_recovered_from remove: first_configuration.size == 0"] = SPEED,
+  ["host/members/members.c cluster_recovered_from remove: " ..
     "raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] =
     "a configuration that was not read has no servers",
   ["host/members/policy.c admission_of remove: free == NULL"] = "any free slot will do",
@@ -219,7 +217,7 @@ return {
   ["host/replica/system.c system_feed remove: code != ERROR_OK"] =
     "after an error the tree is not whole, or state_restore_finish returns the same error",
   ["host/members/admin.c unknown_argument never: !mp_read_map(&reader, &count)"] = "the count stays 0",
-  ["host/members/members.c recovered_from never: " ..
+  ["host/members/members.c cluster_recovered_from never: " ..
     "first_configuration.size == 0 || raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] =
     "a configuration that was not read has no servers",
   ["host/replica/propose.c propose_for never: host->dead"] = "a proposal cannot end the node",

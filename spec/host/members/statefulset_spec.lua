@@ -1,6 +1,7 @@
 -- Nodes as the pods of a StatefulSet: one command line for all, the policy that follows the replicas, and stops that
 -- wait for the majority.
 local base = require "native.base"
+local formats = require "native.formats"
 local members = require "host.members_support"
 local policyvm = require "native.policyvm"
 local world = require "host.world"
@@ -147,6 +148,24 @@ describe("nodes with --auto-join", function()
     assert.is_nil(leader(w))
   end)
 
+  it("join the cluster that is recovered from the one that they have waited for", function()
+    local w <close> = replicas(3, 0)
+    wipe(w, 1, 2)
+    start(w, 1, 2)
+    run(w, 2)
+    local node = w[pod(0)]
+    local first, old = formats.configuration_decode(node.disk.configuration), node.disk.cluster
+    wipe(w, 0)
+    first.servers = { first.servers[1] }
+    first.servers[1].incarnation = node.disk.incarnation
+    first.servers[1].labels = { { "moonclave.recovered_from", ("%016x"):format(old) } }
+    node.disk.configuration = formats.configuration_encode(first)
+    node.disk.cluster = base.hash(node.disk.configuration)
+    start(w, 0)
+    run(w, 15)
+    assert.equal("0, 1, 2", roles(w))
+  end)
+
   it("found no cluster once one of the list has met a member", function()
     local w <close> = replicas(5, 0)
     wipe(w, 0, 1, 2)
@@ -183,6 +202,19 @@ describe("nodes with --auto-join", function()
     assert.equal("127.0.0.1:5004", w[pod(0)].peers[3].address)
     run(w, 8)
     assert.equal("0, 1, 2", roles(w))
+  end)
+
+  it("do not join a stranger who calls, unless --join names one of its members", function()
+    local w <close> = replicas(3, 0)
+    w.peers = { "127.0.0.1:6001", "127.0.0.1:6002", "127.0.0.1:6003" }
+    start(w, 3)
+    run(w, 5)
+    assert.same({ "0, 1, 2", 0 }, { roles(w), w[pod(3)].disk.cluster })
+    assert.matches("is not the cluster of %-%-peers", (select(3, w:hello(pod(0), pod(3)))))
+    w:kill(pod(3))
+    w[pod(3)]:start { join = { "127.0.0.1:5002" } }
+    run(w, 8)
+    assert.equal("0, 1, 2, 3", roles(w))
   end)
 
   it("found no cluster after they were removed", function()

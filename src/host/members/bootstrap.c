@@ -252,15 +252,22 @@ void bootstrap_on_wiped(struct host *host, const char *by)
 }
 
 /* Takes the hello of a member of the cluster to join. Its first configuration is stored once this node has been
- * added. */
-static enum error_code meet_member(struct host *host, const struct hello *hello, struct error *error)
+ * added. `listed`: --peers or --join has the address of the sender, or of a founder of its cluster. */
+static enum error_code meet_member(struct host *host, const struct hello *hello, bool listed, struct error *error)
 {
     struct bootstrap *bootstrap = host->bootstrap;
-    if (bootstrap->cluster != 0 && bootstrap->cluster != hello->identity.cluster)
+    bool recovered =
+        bootstrap->stage == BOOTSTRAP_JOINING && cluster_recovered_from(hello->configuration) == bootstrap->cluster;
+    if (bootstrap->cluster != 0 && bootstrap->cluster != hello->identity.cluster && !recovered)
         return error_set(error, ERROR_ID_MISMATCH,
                          "%s belongs to cluster %016" PRIx64 ", another one of --join to %016" PRIx64,
                          hello->identity.id, hello->identity.cluster, bootstrap->cluster);
     stop_gathering(host, hello->identity.id);
+    /* Another cluster with the same secret may call, because one of its members had this IP address before. */
+    if (bootstrap->cluster == 0 && bootstrap->founder_count > 0 && !listed)
+        return error_set(error, ERROR_ID_MISMATCH,
+                         "the cluster of %s is not the cluster of --peers: to join it, add that address to --join",
+                         hello->address);
     bootstrap->cluster = hello->identity.cluster;
     buffer_clear(&host->first_configuration);
     buffer_append_slice(&host->first_configuration, hello->configuration);
@@ -364,7 +371,8 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
         add_leader_candidate(host, reply->body);
         return true;
     }
-    bool ours = bootstrap->stage == BOOTSTRAP_JOINING && strcmp(from->id, bootstrap->target.text) == 0;
+    bool ours = bootstrap->stage == BOOTSTRAP_JOINING && strcmp(from->id, bootstrap->target.text) == 0 &&
+                from->cluster == bootstrap->cluster;
     if (!ours) return true;
     bootstrap->request_id = 0;
     if (reply->code == ERROR_OK) {
@@ -475,8 +483,13 @@ static enum error_code adopt(struct host *host, const struct hello *hello, struc
     bool member = found != NULL;
     bool joins = host->bootstrap->joining;
     bool same = member && found->incarnation == host->identity.incarnation;
+    bool listed = find_candidate(host->bootstrap, hello->address) != NULL;
+    for (size_t i = 0; i < first.server_count; i++) {
+        char at[ADDRESS_MAX + 1];
+        listed |= raft_server_address(&first.servers[i], "node", at) && find_candidate(host->bootstrap, at) != NULL;
+    }
     raft_configuration_deinit(&first);
-    if (joins && !same) return meet_member(host, hello, error); /* the leader knows the present members */
+    if (joins && !same) return meet_member(host, hello, listed, error); /* the leader knows the present members */
     if (!member)
         return error_set(error, ERROR_ID_MISMATCH, "%s is not a member of the cluster of %s", id, hello->identity.id);
     if (!same) {

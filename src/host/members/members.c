@@ -246,8 +246,7 @@ static enum error_code check_program(struct host *host, const struct hello *hell
     return ERROR_OK;
 }
 
-/* Returns the cluster that this one was recovered from, or 0 if there is none or it cannot be read. */
-static uint64_t recovered_from(struct slice first_configuration)
+uint64_t cluster_recovered_from(struct slice first_configuration)
 {
     struct raft_configuration first = {0};
     uint64_t from = 0;
@@ -270,8 +269,8 @@ static enum error_code refuse_cluster(struct host *host, const struct hello *hel
     const struct identity *it = &hello->identity;
     memcpy(host->roster->foreign_address, hello->address, sizeof host->roster->foreign_address);
     host->roster->foreign_us = host_now(host);
-    bool its_end = recovered_from(buffer_slice(&host->first_configuration)) == it->cluster;
-    bool our_end = recovered_from(hello->configuration) == host->identity.cluster &&
+    bool its_end = cluster_recovered_from(buffer_slice(&host->first_configuration)) == it->cluster;
+    bool our_end = cluster_recovered_from(hello->configuration) == host->identity.cluster &&
                    host_cluster_of(hello->configuration) == it->cluster;
     if (!its_end && !our_end)
         return error_set(error, ERROR_ID_MISMATCH, "%s belongs to cluster %016" PRIx64 ", %s to %016" PRIx64, it->id,

@@ -114,6 +114,8 @@ void members_set(struct host *host, const struct raft_configuration *configurati
 void members_update_peers(struct host *host); /* Gives the transport its peers, and makes it repeat the hellos. */
 void members_begin_leading(struct host *host);
 void members_turn(struct host *host);
+/* Returns the cluster that this one was recovered from, or 0 if there is none or it cannot be read. */
+uint64_t cluster_recovered_from(struct slice first_configuration);
 bool member_is_accepted(struct host *host, const struct identity *from); /* The node may send messages of any kind. */
 bool member_may_send(struct host *host, const struct identity *from, enum raft_message_type type);
 enum error_code hello_check(struct host *host, const struct hello *hello, struct error *error); /* OK: accept it. */
