@@ -26,15 +26,16 @@ end
 return fsm]]
 
 -- It has rclone's verbs, for places that begin with "far:". It fails while there is a file "down", and hangs once
--- for a file "hang".
+-- for a file "hang". With a file "full" it stores no entries and no snapshots until something is deleted.
 local COMMAND = [[
 cd "$(dirname "$0")" || exit
 [ ! -e down ] || { echo "the store is down"; exit 5; }
 ! mv hang hung 2>/dev/null || { sleep 600 & echo $! > hung; wait; }
+case $3 in far:*/0*) [ ! -e full ] || exit 7 ;; esac
 case $1 in
   lsf) [ -d "${2#far:}" ] || exit 3; ls "${2#far:}" ;;
   copyto) mkdir -p "$(dirname "${3#far:}")" && cp "${2#far:}" "${3#far:}.$$" && mv "${3#far:}.$$" "${3#far:}" ;;
-  deletefile) rm "${2#far:}" ;;
+  deletefile) rm "${2#far:}" && rm -f full ;;
 esac]]
 
 local folder, c, archiver, place
@@ -278,6 +279,18 @@ describe("an archive of one node #extra", function()
     cluster.eventually("the age grows", function() return metric "archive_age_seconds" > age + 0.1 end)
   end)
 
+  cluster.it("does not go on without a snapshot when its folder is emptied", function()
+    follow()
+    wait_for_archive()
+    shell.must("rm %s/*", shell.quote(place))
+    add(1)
+    assert.matches("was emptied", expect.exit(1, cluster.wait(archiver), said()))
+    follow()
+    wait_for_archive()
+    add(1)
+    expect.exit(0, end_archiver "sigterm")
+  end)
+
   cluster.it("replaces a damaged file at its end", function()
     local last = place .. "/" .. table.remove(names "log")
     flip(last, #shell.read(last))
@@ -352,6 +365,22 @@ describe("an archive of one node #extra", function()
     expect.exit(0, end_archiver "sigterm")
     must("restore", place, via, "--to=latest", "--output", path "latest.backup")
     assert.equal(hash(c:status "n1"), hash(must("backup", "--verify", "--json", path "latest.backup")))
+  end)
+
+  cluster.it("makes room in a full store when its retention is shortened", function()
+    local via = "--via=sh " .. shell.quote(path "command")
+    add(1)
+    follow(via, "--every=0s")
+    cluster.eventually("a second snapshot", function() return said():find "snapshot at", said() end)
+    end_archiver "sigkill"
+    local taken_ms = number(moment("latest", nil, via), "time_ms")
+    cluster.eventually("that snapshot is in the past", function() return os.time() * 1000 > taken_ms end)
+    shell.write(path "full", "")
+    add(1)
+    follow(via, "--keep=0s")
+    wait_for_archive()
+    end_archiver "sigkill"
+    assert.equal(hash(c:status "n1"), hash(moment("latest", nil, via)))
   end)
 
   cluster.it("kills a command that hangs, with its children, and goes on", function()

@@ -49,11 +49,14 @@ end
 
 -- ---- snapshots, in the child ----
 
--- Keeps the newest snapshot from before that time, and everything after it. Older ones may have later times, from
--- before a `repair time`. Snapshots go first, so that no snapshot is ever left without its log.
-local function delete_before(self, time_ms)
+-- Keeps the newest snapshot that is older than the retention, and everything after it. Older ones may have later times,
+-- from before a `repair time`. Snapshots go first, so that no snapshot is ever left without its log.
+-- The retention counts back from the newest snapshot, or from this machine's time if that is earlier.
+local function delete_old(self)
   local kept, base = self.archive, 0
   kept:list()
+  if not kept.snapshots[1] then return end
+  local time_ms = math.min(kept.snapshots[#kept.snapshots].time_ms, os.time() * 1000) - self.options.keep * 1000
   for _, file in ipairs(kept.snapshots) do
     if file.time_ms <= time_ms then base = file.index end
   end
@@ -67,7 +70,6 @@ local function delete_before(self, time_ms)
   end
 end
 
--- The retention counts from the earlier of the cluster's time and this machine's, in case one of them is ahead.
 local function take_snapshot(self, address, send)
   local node <close> = terminal.connect { addr = address, timeout = self.options.timeout, json = true }
   local taken
@@ -75,11 +77,11 @@ local function take_snapshot(self, address, send)
     local reader <close>, about, size = backups.fetch(node, { what = "snapshot", timeout = self.options.timeout,
       tables = true, keep = write })
     if about.cluster ~= self.archive.cluster then fail("conflict", "%s is of another cluster", address) end
-    taken = { index = about.index, size = size, time_ms = about.time_ms, chain = files.origin(reader).chain }
+    taken = { index = about.index, size = size, chain = files.origin(reader).chain }
     return files.snapshot_name(about)
   end)
   send(TAKEN:pack(taken.index, taken.size, taken.chain))
-  delete_before(self, math.min(taken.time_ms, os.time() * 1000) - self.options.keep * 1000)
+  delete_old(self)
 end
 
 -- ---- snapshots, in the archiver ----
@@ -96,8 +98,15 @@ function Archiver:start_snapshot(nodes)
   local address = nodes[self.failures % #nodes + 1].address
   self.child = workers.start(function(send)
     local err = failure_of(take_snapshot, self, address, send)
+    self:make_room(err)
     if err then error(err.message, 0) end
   end)
+end
+
+-- A full archive takes no further snapshot, so a shorter retention must take effect without one.
+function Archiver:make_room(err)
+  if not err or err.code ~= "io_error" or self.made_room or self.child then return end
+  self.made_room = not failure_of(delete_old, self)
 end
 
 function Archiver:collect_snapshot()
@@ -269,6 +278,7 @@ return function(options, cluster)
     local err = failure_of(function() hurries = self:round() end)
     if err and (stops or err.code == "conflict") then error(err, 0) end
     self:note(err)
+    self:make_room(err)
     if not hurries and not stops then pause(next_at - channel.clock()) end
   until stops
   if self.snapshot.index < self.due then

@@ -52,7 +52,13 @@ end
 
 -- The lock from `prepare` lasts as long as the process.
 function folder.take_over() end
-function folder.check_owner() end
+
+-- A log in a folder that was emptied would have no snapshot to begin with.
+function folder:check_owner()
+  local _ <close>, _, number = io.open(self:path "lock")
+  if number ~= ENOENT then return end
+  fail("conflict", "%s was emptied, moved or unmounted: check it, and start the archiver again", self.place)
+end
 
 function folder:fetch(name) return self:path(name) end
 
