@@ -3,6 +3,7 @@
 local cluster = require "support.cluster"
 local reader = require "support.reader"
 local resp = require "support.resp"
+local shim = require "support.shim"
 local sides = require "redis.pair_support"
 
 local BYTES = ""
@@ -214,6 +215,21 @@ describe("a copy between Redis and the Redis app", function()
     assert.matches("OOM .*The copy is not complete", text)
     expect(1, "no Redis answers at", "import", "redis://127.0.0.1:" .. cluster.free_port())
     expect(2, "TLS tunnel", "import", "rediss://127.0.0.1")
+  end)
+
+  cluster.it("refuses to copy the cluster onto itself", function()
+    words(ours, "SET kept 1")
+    expect(2, "is this cluster itself", "import", "redis://127.0.0.1:" .. pair.port, "--mode=merge")
+  end)
+
+  cluster.it("names a key that the target drops because its clock is ahead", function()
+    local c <close> = cluster.new { nodes = 1, app = "examples/redis", wrap = shim.wrap }
+    shim.set(c, "n1", { clock_ms = 7200000 })
+    c:start()
+    words(redis, "SET session 1 EX 3600; SET lasting 1")
+    local code, text = cluster.moonclave("import", url, "--addr=" .. c:address "n1")
+    assert.matches('differs: db0 "session": it has expired in the target, whose clock is 7%d%d%d s ahead', text)
+    assert.equal(1, code)
   end)
 
   cluster.it("#extra carries all shards of a Redis Cluster in and out, and stops while a slot moves", function()

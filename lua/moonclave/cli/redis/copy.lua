@@ -225,6 +225,9 @@ end
 -- Runs `import` (`inward` is true) or `export` for the options that M.check has accepted. Returns what a command does.
 function M.run(options, cluster, inward)
   local ours, theirs <close> = app.connect(cluster, options.timeout), shards.connect(options.redis, options.timeout)
+  if theirs.cluster and theirs.cluster == cluster:call "status".cluster then
+    fail("usage", "%s is this cluster itself: give the URL of the other side", theirs.name)
+  end
   local job = { cluster = cluster, mode = options.mode, source = inward and theirs or ours,
     target = inward and ours or theirs, copied = 0, deleted = 0, refused = {}, different = {} }
   local their_number = options.redis.database

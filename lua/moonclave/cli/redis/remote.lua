@@ -152,6 +152,7 @@ function M.connect(url, timeout)
   side.is_before_7 = version < 700
   side.has_expiring_fields = (info:find "subexpiry=[1-9]" or info:find "keys_with_volatile_items=[1-9]") ~= nil
   side.is_shard = info:find "cluster_enabled:1" ~= nil
+  side.cluster = info:match "moonclave_cluster:(%x+)"
   function side.select(number) redis:call("SELECT", tostring(number)) end
   function side.sizes()
     local sizes = {}

@@ -11,6 +11,7 @@ local WORD_BYTES = 16     -- Each word counts as so many bytes more, so that a p
 local FIRST_COUNT = 16    -- The items of a value's first piece. Later counts follow from the size of the items.
 local WRITES_MAX = 500    -- The most writes of one key in a round.
 local INEXACT_MS = 1000   -- Expiry times may differ by so much if a side tells them only as times to live.
+local EARLY_MS = 1000     -- A key may expire so much earlier in the target, because no two clocks agree exactly.
 
 local function size_of(value)
   if type(value) ~= "table" then return #value + WORD_BYTES end
@@ -235,16 +236,21 @@ local function difference(source, target, name, type_name, expiry)
   return type_name == "stream" and groups.difference(source, target, name) or nil
 end
 
-local function has_passed(side, time_ms) return time_ms <= rounds.time_ms(ask(side.read, { "TIME" })) end
+local function now_ms(side) return rounds.time_ms(ask(side.read, { "TIME" })) end
 
--- Says how the key differs between the sides, or returns nil. A key that has expired on either side does not differ.
+-- Says how the key differs between the sides, or returns nil. A key that has expired on either side does not differ,
+-- unless the source will keep it for longer than EARLY_MS.
 function M.difference(source, target, name)
   local type_name, expiry = read_head(source, name)
   local problem, text, their_expiry = rounds.try(difference, source, target, name, type_name, expiry)
   if not (problem or text) then return nil end
   if type_name == "none" then expiry = their_expiry end
-  if expiry and (has_passed(source, expiry) or has_passed(target, expiry)) then return nil end
-  return problem or text
+  if not expiry then return problem or text end
+  local target_ms = now_ms(target) -- This clock is read first, so that a slow answer never makes it seem ahead.
+  local source_ms = now_ms(source)
+  if expiry > math.max(source_ms, target_ms) then return problem or text end
+  if type_name == "none" or expiry <= source_ms + EARLY_MS then return nil end
+  return ("it has expired in the target, whose clock is %d s ahead"):format((target_ms - source_ms) // 1000)
 end
 
 return M
