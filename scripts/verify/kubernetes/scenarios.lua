@@ -138,7 +138,8 @@ scenario("drain", "a drain just after a replacement", {}, function(cluster)
   return ("the budget refused %d times, until the new pod voted"):format(refusals)
 end)
 
-scenario("dns", "a pod is replaced while DNS has its old address", {}, function(cluster)
+-- Replaces a follower. Returns the seconds from its start until it followed, and whether DNS still had its old address.
+local function replace_follower(cluster)
   local ordinal = (cluster:leader() + 1) % 3
   local old = cluster:pod(ordinal)
   local function resolve()
@@ -155,6 +156,13 @@ scenario("dns", "a pod is replaced while DNS has its old address", {}, function(
   end
   local took_s = (first.leader - first.started) / 1000
   check(took_s < FOLLOW_S_MAX, "the pod followed only %.1f s after its start", took_s)
+  return took_s, stale
+end
+
+-- The cached address may happen to expire during a replacement. Without a cache, DNS never has the old address.
+scenario("dns", "a pod is replaced while DNS has its old address", {}, function(cluster)
+  local took_s, stale = replace_follower(cluster)
+  if not stale then took_s, stale = replace_follower(cluster) end
   return ("it followed %.2f s after its start; DNS had the %s address"):format(took_s, stale and "old" or "new")
 end)
 
