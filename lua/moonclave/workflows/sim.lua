@@ -33,7 +33,7 @@ local function http_module(http)
   end
 end
 
--- Returns api.actions. `missing(name)` is called if an action uses what only a node has.
+-- Returns api.actions. `missing(name)` is called if api.lua uses what only a node has.
 local function actions_of_api(http, missing)
   local function absent(name)
     return setmetatable({}, { __index = function(_, field) return function() missing(name .. "." .. field) end end })
@@ -42,6 +42,7 @@ local function actions_of_api(http, missing)
   for _, name in ipairs { "moonclave.cluster", "moonclave.crypto", "moonclave.jwt", "luv" } do
     loaded[name] = absent(name)
   end
+  loaded["moonclave.jwt"].verifier = function() return absent "api".authenticate end -- It is called during loading.
   local function same(value) return value or {} end
   local globals = setmetatable({ null = json.decode "null", sleep = same, print = same,
     moonclave = absent "moonclave" }, { __index = _G })
@@ -61,7 +62,8 @@ end
 local function workers_of(settings)
   local held, problem = {}, nil
   local function missing(what)
-    problem = ("an action calls %s, which the simulator lacks: give sim.lua its own version in `actions`"):format(what)
+    problem = ("api.lua calls %s, which the simulator lacks: give sim.lua its own `actions`, in place of `http`")
+      :format(what)
     error(problem, 0)
   end
   local actions = settings.http and actions_of_api(settings.http, missing) or {}

@@ -1,0 +1,22 @@
+-- A sim.lua with `http` loads api.lua for its actions, also if that file signs users in.
+local shell = require "support.shell"
+local sim = require "moonclave.sim"
+
+describe("an app with workflows and users", function()
+  local function start_with(line)
+    local folder <close> = shell.folder()
+    shell.must("cp examples/orders/*.lua '%s' && cd '%s' && mv api.lua orders.lua", folder.path, folder.path)
+    shell.write(folder.path .. "/api.lua", ('local api = require "orders"\n%s\nreturn api'):format(line))
+    local cluster <close> = sim.cluster { app = folder.path, nodes = 1 }
+    assert.is_table((cluster:query("flows.counts", {})))
+  end
+
+  it("runs in the simulator", function()
+    start_with [[api.authenticate = require "moonclave.jwt".verifier { secret = ("k"):rep(32) }]]
+  end)
+
+  it("is told which function the simulator lacks", function()
+    assert.error_matches(function() start_with 'require "moonclave.crypto".sha256 "x"' end,
+      "api.lua calls moonclave.crypto.sha256, which the simulator lacks")
+  end)
+end)
