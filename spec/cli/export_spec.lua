@@ -29,6 +29,8 @@ function fsm.commands.large(state)
   for i = 1, 20000 do long[i] = i * 1000 end
   state.large = { deep = deep, plain = plain, long = long, text = ("\255x"):rep(150000) }
 end
+function fsm.commands.remind(_, _, ctx) return ctx.after(86400000, "wipe") end
+function fsm.commands.forget(_, c, ctx) ctx.cancel(c.timer) end
 function fsm.commands.append(state)
   table.insert(state.later, 1)
   table.insert(state.odd.empty[1], 1)
@@ -134,6 +136,17 @@ describe("a cluster's state", function()
     assert.matches("^imported 200%d%d lines from ", must(import(lines)))
     assert.equal(hash, eval "status().state_hash")
     assert.equal('[[1],[[1],[],{"1":1}]]', eval "json(append{})")
+  end)
+
+  it("is imported without its pending timers only on request", function()
+    local timer = eval "remind{}"
+    local lines = must(run "export")
+    eval(("forget{ timer = %s }"):format(timer), "fill{ count = 1 }")
+    assert.matches("pending timers %(1%).*%-%-without%-timers. Nothing was imported", complaint(1, import(lines)))
+    assert.equal("1", eval "count(state.items)")
+    must(import(lines, "--without-timers"))
+    assert.equal("0", eval "count(state.items)")
+    must(import(lines, "--table=items"))
   end)
 
   it("is exported and imported one table at a time", function()

@@ -85,12 +85,13 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
     if options.table and counts.value == 0 and not names[1] then
       fail("not_found", "the state has no %s: `state` at the prompt shows what it has", printer.path(options.keys))
     end
-    write '{"end":true}\n'
+    local lacking = counts.timers > 0 and not options.table and { timers = counts.timers }
+    write(printer.json { ["end"] = lacking or true } .. "\n")
     file:keep()
     local text = ("%s: index %d, %s, %s, %s%s"):format(path == "-" and "export" or path, about.index,
       plural(counts.value, "value", "values"), plural(counts.expires, "expiry", "expiries"),
       counts.rows and plural(counts.rows, "row", "rows") .. ", " or "", backups.bytes(size))
-    if counts.timers > 0 and not options.table then
+    if lacking then
       text = ("%s; not exported: %s"):format(text, plural(counts.timers, "timer", "timers"))
     end
     if path == "-" then return cluster:print(text) end

@@ -46,6 +46,7 @@ local function add_line(plan, text)
   if not writes then
     if line.export and plan.is_open then error("an export begins before the previous one has ended", 0) end
     plan.is_open = line.export ~= nil
+    plan.timers = type(line["end"]) == "table" and line["end"].timers or plan.timers
     return
   end
   local path, expires = line.path or { line.table }, line.expires
@@ -183,6 +184,7 @@ This needs the role `admin`.
     { "table", "only the lines of this table: items, or dbs[1].keys", value = "PATH" },
     { "from", "begin at this line, to go on with an import that has stopped", value = "LINE", min = 1,
       max = math.maxinteger, default = 1 },
+    { "without-timers", "import a whole state although its pending timers are lost" },
     redis.MODE, redis.DB,
     { "json", "print the answer as JSON; needs --yes" },
     { "timeout", "give up after this long without an answer (60)", value = "SECONDS", min = 1, max = 150,
@@ -207,6 +209,10 @@ This needs the role `admin`.
     read_file(plan, cluster, options[1])
     if plan.lines == 0 then
       fail("not_found", "%s has no lines to import%s", name, options.table and " into " .. options.table or "")
+    end
+    if plan.timers and not (options.table or options.without_timers) then
+      fail("bad_request", "%s lacks the pending timers (%s) of its state, so workflows, jobs and schedules would " ..
+        "wait for ever. Restore a backup instead, or add --without-timers. Nothing was imported", name, plan.timers)
     end
     local lines = ("%d line%s"):format(plan.lines, plan.lines == 1 and "" or "s")
     print_what_is_replaced(plan, cluster)
