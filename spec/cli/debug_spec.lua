@@ -28,6 +28,7 @@ function fsm.commands.spin(state)
 end
 function fsm.commands.later(_, _, ctx) ctx.after(1, "add", { t = 5 }) end
 function fsm.queries.first(state, query) return state.sums[query.n] end
+function fsm.queries.who(_, query, ctx) return query.text or ctx.user.id end
 return fsm
 ]]
 local RATES = [[
@@ -96,6 +97,13 @@ describe("replay of a running node", function()
     has(expect.exit(1, replay("--query", "second")), "no query 'second'")
     has(expect.exit(2, replay("--query", "first {")), "is not a query")
     has(expect.exit(74, replay("--flame", folder .. "/no/f.svg")), "cannot be written")
+  end)
+
+  cluster.it("asks a query as a user", function()
+    has(expect.exit(0, replay("--query", 'who {} as { id = "ann" }')), '=> "ann"')
+    has(expect.exit(0, replay("--query", 'who as { id = "ann" }')), '=> "ann"')
+    has(expect.exit(0, replay("--query", 'who { text = "as {" }')), '=> "as {"')
+    has(expect.exit(2, replay("--query", "who {} as ann")), "is not a query")
   end)
 
   cluster.it("steps, stops at breakpoints, and shows frames and values", function()

@@ -39,11 +39,17 @@ local function read_app(path)
   return bundle
 end
 
--- Reads `NAME { ARGUMENTS }`, as at the prompt. Returns the body of that request.
+-- Reads `NAME { ARGUMENTS }`, which `as { USER }` may follow. Returns the body of that request.
 local function read_query(text)
   local name, arguments = text:match "^%s*([^%s{]+)%s*(.-)%s*$"
-  local chunk = name and load("return " .. (arguments == "" and "{}" or arguments), "=", "t", { null = channel.null })
-  local fine, body = pcall(function() return channel.pack { name, (assert(chunk())) } end)
+  local function value(code)
+    return (assert(load("return " .. (code == "" and "{}" or code), "=", "t", { null = channel.null })()))
+  end
+  local fine, body = pcall(function()
+    if pcall(value, arguments) then return channel.pack { name, value(arguments) } end
+    local given, user = arguments:match "^(.-)%s*as%s*(%b{})$"
+    return channel.pack { name, value(given), value(user) }
+  end)
   if not fine then fail("usage", [[--query %s is not a query: write it like --query 'get { key = "a" }']], text) end
   return body
 end
