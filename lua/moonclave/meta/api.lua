@@ -43,9 +43,8 @@ Handlers and tasks are ordinary Lua 5.4, without `os.exit` and `os.setlocale`. `
 ---begun fail. A handler waits in cluster.propose, cluster.query and sleep; or in coroutine.yield(), until a callback of
 ---luv resumes it.
 ---
----It returns the status, the body and headers. A table is sent as JSON. A string is sent as text/html, text/plain or
----bytes, depending on its content, unless the headers have a content-type. Set text/plain yourself if you send data
----that clients have stored.
+---It returns the status, the body and headers. A table is sent as JSON. A string is sent as text/plain or as bytes,
+---depending on its content, unless the headers have a content-type. So a page needs `["content-type"] = "text/html"`.
 ---
 ---With the status 200 and no headers, the body may be [a stream](users.md#streams-from-a-handler): the iterator of
 ---cluster.live, or a function that gets `send(data, { event = ..., id = ... })`.

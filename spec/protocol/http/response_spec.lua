@@ -14,11 +14,11 @@ local function read(bytes)
 end
 
 describe("a response", function()
-  it("with bytes says what they look like, where the script does not", function()
+  it("with bytes is text or binary, and never a page, unless the script says so", function()
     for bytes, expected in pairs {
       ["hello"] = "text/plain; charset=utf-8", ["gr\u{fc}n\r\n\t"] = "text/plain; charset=utf-8",
       [""] = "text/plain; charset=utf-8", ["<p>a piece"] = "text/plain; charset=utf-8",
-      ["\n <!DOCTYPE html><p>"] = "text/html; charset=utf-8", ["<html>"] = "text/html; charset=utf-8",
+      ["\n <!DOCTYPE html><p>"] = "text/plain; charset=utf-8", ["<html>"] = "text/plain; charset=utf-8",
       ["\xff"] = "application/octet-stream", ["a\0b"] = "application/octet-stream",
       ["<html>\xff"] = "application/octet-stream",
     } do

@@ -49,7 +49,7 @@ int http_error_status(const struct http_connection *connection, enum error_code 
 #define HTTP_CONTINUE "HTTP/1.1 100 Continue\r\n\r\n"
 
 /* Appends the whole response. A VALUE body becomes JSON; content-type is added unless given (application/json for
- * values; for bytes text/html, text/plain or application/octet-stream, by their content), content-length always,
+ * values; for bytes text/plain or application/octet-stream, by their content), content-length always,
  * connection: close when !keep_alive. Header values with control characters are dropped with the header. */
 void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive, bool head_only);
 /* Appends only the head of such a response, whose encoded body has `body_bytes`. Returns whether the body follows. */

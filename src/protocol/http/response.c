@@ -46,24 +46,15 @@ static void write_status(struct buffer *out, int status)
     buffer_append_text(out, "\r\n");
 }
 
-/* Guesses the content type of a body that has none: HTML, plain text, or binary. */
+/* Guesses the content type of a body that has none. It is never HTML: a client may have written the body, and a browser
+ * would run its scripts with the rights of the reader. */
 static const char *type_of(struct slice body)
 {
-    static const char *const pages[] = {"<!doctype html", "<html"};
-    const char *text = body.size > 0 ? (const char *)body.data : "";
-    size_t begin = 0;
     for (size_t i = 0; i < body.size; i++) {
         uint8_t byte = body.data[i];
         if ((byte < ' ' && !(byte >= '\t' && byte <= '\r')) || byte == 0x7f) return "application/octet-stream";
     }
-    if (!utf8_valid(body)) return "application/octet-stream";
-    while (begin < body.size && strchr(" \t\r\n", text[begin])) begin++;
-    for (size_t i = 0; i < sizeof pages / sizeof pages[0]; i++) {
-        size_t size = strlen(pages[i]);
-        if (body.size - begin >= size && strncasecmp(text + begin, pages[i], size) == 0)
-            return "text/html; charset=utf-8";
-    }
-    return "text/plain; charset=utf-8";
+    return utf8_valid(body) ? "text/plain; charset=utf-8" : "application/octet-stream";
 }
 
 static bool is_framing_header(struct slice name)

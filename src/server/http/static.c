@@ -26,10 +26,10 @@ static const struct site {
     size_t literals;
 } sites[] = {{"/ui/docs", "guide", 1}, {"/ui", "web/node", 1}, {"/docs", "guide", 0}, {"", "web/node", 0}};
 
-/* Other files get their type from their contents: HTML, plain text or bytes. */
+/* Other files get their type from their contents: plain text or bytes. */
 /* clang-format off */
 static const char *const types[][2] = {
-    {"html", HTML}, {"css", "text/css; charset=utf-8"}, {"js, mjs", "text/javascript; charset=utf-8"},
+    {"html, htm", HTML}, {"css", "text/css; charset=utf-8"}, {"js, mjs", "text/javascript; charset=utf-8"},
     {"json, map", "application/json"}, {"webmanifest", "application/manifest+json"}, {"xml", "application/xml"},
     {"wasm", "application/wasm"}, {"pdf", "application/pdf"}, {"txt", "text/plain; charset=utf-8"},
     {"svg", "image/svg+xml"}, {"png", "image/png"}, {"jpg, jpeg", "image/jpeg"}, {"gif", "image/gif"},
