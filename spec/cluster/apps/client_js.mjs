@@ -45,7 +45,7 @@ test("calls commands and queries as its user, and throws what is refused", async
   await assert.rejects(app.command("sweep"), error => error instanceof MoonclaveError && error.code === "forbidden");
   await assert.rejects(app.command("crash"), { code: "command_failed", status: 500 });
   await assert.rejects(client(t, { token: "refused" }).query("me"), { message: "this token is forged" });
-  await assert.rejects(client(t, { token: "down", timeout: 0.2 }).command("caller"), /key server|no answer/);
+  await assert.rejects(client(t, { token: "down", timeout: 0.2 }).command("caller"), /key server|no answer|run out/);
   await assert.rejects(app.query("me", {}, { signal: AbortSignal.abort() }), { name: "AbortError" });
 });
 
@@ -69,6 +69,21 @@ test("says when the outcome of a command is unknown, and with which key to find 
   assert.equal(await client(t).command("say", message, { key: error.key }), 1);
 });
 
+test("does not send a command again after the computer has slept beyond its time", async t => {
+  const now = Date.now;
+  const via = await proxy(t, () => via.paths.length === 1 && t.mock.method(Date, "now", () => now() + 86_400_000));
+  await assert.rejects(client(t, via).command("caller"), { code: "timeout", maybeDone: true });
+  assert.equal(via.paths.length, 1);
+});
+
+test("ends a call in time while it waits for a token, and while garbage is collected", { timeout: 20_000 }, async t => {
+  const collector = setInterval(gc, 20);
+  t.after(() => clearInterval(collector));
+  await assert.rejects(client(t, { token: "down", timeout: 0.2 }).query("me"));
+  const waiting = client(t, { token: () => new Promise(() => {}), timeout: 0.01 });
+  await assert.rejects(waiting.command("caller"), { name: "TimeoutError" });
+});
+
 test("follows 50 queries over one connection, and repeats no result when the set changes", async t => {
   const via = await proxy(t), app = client(t, via), results = [];
   const stops = Array.from({ length: 50 }, (_, i) =>
@@ -85,6 +100,19 @@ test("follows 50 queries over one connection, and repeats no result when the set
   await until(() => via.open === 0);
 });
 
+test("has no stream while the browser keeps its page for the Back button", async t => {
+  const page = new EventTarget(), via = await proxy(t), lengths = [];
+  globalThis.addEventListener = (type, listener) => page.addEventListener(type, listener);
+  client(t, via).live("inbox_of", { id: "away" }, lines => lengths.push(lines.length));
+  delete globalThis.addEventListener;
+  await until(() => lengths.length === 1);
+  page.dispatchEvent(new Event("pagehide"));
+  await until(() => via.open === 0);
+  await client(t).command("say", { to: "away", text: "x" });
+  page.dispatchEvent(Object.assign(new Event("pageshow"), { persisted: true }));
+  await until(() => lengths.at(-1) === 1);
+});
+
 test("gives each live query its own errors", async t => {
   const app = client(t), seen = [];
   for (const name of ["get", "broken", "me"]) app.live(name, {}, () => seen.push(name), error => seen.push(error.code));
@@ -94,9 +122,9 @@ test("gives each live query its own errors", async t => {
 
 test("signs in again when the user's time ends, once for all requests", async t => {
   const asked = [], results = [];
-  const app = client(t, { token: async reason => `bob.${Date.now() + (asked.push(reason) === 1 ? 1000 : 600_000)}` });
+  const app = client(t, { token: async reason => `bob.${Date.now() + (asked.push(reason) === 1 ? 500 : 600_000)}` });
   app.live("inbox", {}, lines => results.push(lines.length), assert.fail);
-  await until(() => asked.length === 2);
+  await until(() => asked.length === 2 && results.length > 0);
   await app.command("say", { to: "bob", text: "x" });
   await until(() => results.at(-1) === 1);
   assert.deepEqual([asked, results], [[{ refused: false }, { refused: true }], [0, 1]]);

@@ -32,13 +32,13 @@ describe("/v1/client.js", function()
     c:start()
     cluster.write_file(c.folder .. "/client.mjs", c:http("n1", "GET", "/v1/client.js").body)
     local leader = c:leader()
-    local words = { "spec/cluster/apps/client_js.mjs", c.folder .. "/client.mjs",
+    local words = { "--expose-gc", "spec/cluster/apps/client_js.mjs", c.folder .. "/client.mjs",
       secret.operator(c.folder .. "/secret"), c.nodes[leader].process.pid }
     for _, name in ipairs { leader, table.unpack(c:others(leader)) } do words[#words + 1] = c.nodes[name].http_port end
     local process = cluster.nodejs(words, { log = c.folder .. "/node.log" })
     local _ <close> = setmetatable({}, { __close = function() cluster.signal(process, "sigkill") end })
     local code = cluster.wait(process)
     assert.equal(0, code, cluster.read_file(process.log))
-    assert.matches("# pass 10\n", cluster.read_file(process.log))
+    assert.matches("# pass 13\n", cluster.read_file(process.log))
   end)
 end)

@@ -52,6 +52,26 @@ const pause = (failures, signal) => new Promise(resume => {
   signal.addEventListener("abort", end);
 });
 
+// Makes a signal that is aborted after `ms`, or with one of `others`. Timers stand still while a computer sleeps, so
+// isOver() also reads the clock. Otherwise a command could be sent again after the cluster has forgotten its key.
+function timeLimit(ms, others) {
+  const own = new AbortController(), signal = AbortSignal.any([own.signal, ...others]), endsAt = Date.now() + ms;
+  const end = () => own.abort(new DOMException("the call's time has run out", "TimeoutError"));
+  const timer = setTimeout(end, ms);
+  return {
+    signal,
+    aborted: new Promise(resume => signal.aborted ? resume() : signal.addEventListener("abort", resume)),
+    isOver() {
+      if (Date.now() >= endsAt) end();
+      return signal.aborted;
+    },
+    close() {
+      clearTimeout(timer);
+      own.abort();
+    },
+  };
+}
+
 // Yields the server-sent events of a node, each as { id, event, data }. A comment has none of these fields.
 async function* eventsOf(body, onBytes) {
   const reader = body.pipeThrough(new TextDecoderStream()).getReader();
@@ -119,12 +139,17 @@ export function connect({ addresses, token, cookies = false, timeout = 30, onSta
   async function call(path, args, key, options) {
     const seconds = options.timeout ?? timeout, body = stringify(args ?? {});
     if (!(seconds > 0 && seconds <= TIMEOUT_S_MAX)) throw new RangeError(`timeout is up to ${TIMEOUT_S_MAX} seconds`);
-    const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(Math.ceil(seconds * 1000)),
-      options.signal ?? []].flat());
+    const limit = timeLimit(seconds * 1000, [closing.signal, options.signal ?? []].flat());
+    return retry({ path, body, key }, limit).finally(limit.close);
+  }
+
+  async function retry({ path, body, key }, { signal, aborted, isOver }) {
     let used = signIn(), renewed = false, maybeDone = false;
     for (let failures = 0; ; failures++) {
       try {
-        return await send({ path, body, key, bearer: await used, signal }, response => response.text().then(parse));
+        const bearer = await Promise.race([used, aborted]);
+        if (isOver()) throw signal.reason;
+        return await send({ path, body, key, bearer, signal }, response => response.text().then(parse));
       } catch (error) {
         maybeDone ||= key !== undefined && (isTransient(error) ? MAYBE_DONE.includes(error.code)
           : error.code === "internal");
@@ -134,7 +159,7 @@ export function connect({ addresses, token, cookies = false, timeout = 30, onSta
         }
         if (error instanceof MoonclaveError && isTransient(error)) {
           await pause(failures, signal);
-          if (!signal.aborted) continue;
+          if (!isOver()) continue;
         }
         // These refusals come before the node looks at the key, so they say nothing about an earlier attempt.
         const isOutcome = error.status && !isTransient(error) && ![401, 403, 408, 429].includes(error.status) &&
@@ -224,6 +249,10 @@ export function connect({ addresses, token, cookies = false, timeout = 30, onSta
       if (queries.size > 0 && !closing.signal.aborted) follow(following.signal);
     });
   }
+
+  // A browser keeps a page that was left, for its Back button. Its stream would keep one of the six connections.
+  globalThis.addEventListener?.("pagehide", () => following?.abort(), { signal: closing.signal });
+  globalThis.addEventListener?.("pageshow", event => event.persisted && restart(), { signal: closing.signal });
 
   return {
     command: (name, args, options = {}) =>
