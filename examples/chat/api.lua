@@ -3,7 +3,7 @@ local cluster, config = require "moonclave.cluster", require "config"
 local crypto, jwt = require "moonclave.crypto", require "moonclave.jwt"
 
 local api = { public = true, routes = {}, access = { sign_up = "internal", attempt = "internal", forget = "internal" } }
-for name in ("here create invite leave say rooms members messages"):gmatch "%S+" do api.access[name] = "user" end
+for name in ("here create invite leave say rooms room messages"):gmatch "%S+" do api.access[name] = "user" end
 api.cors = { origins = config.origins }
 api.routes["GET /config"] = function() return 200, config end
 

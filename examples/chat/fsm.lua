@@ -17,7 +17,7 @@ local NAME, ROOM, BEFORE = text(255), { type = "integer", required = true }, { t
 fsm.arguments = {
   sign_up = { name = NAME, hash = text(255) }, attempt = { name = NAME }, forget = { name = NAME }, here = {},
   create = { title = text(60) }, invite = { room = ROOM, name = NAME }, leave = { room = ROOM }, rooms = {},
-  say = { room = ROOM, text = text(1000) }, members = { room = ROOM }, messages = { room = ROOM, before = BEFORE },
+  say = { room = ROOM, text = text(1000) }, room = { room = ROOM }, messages = { room = ROOM, before = BEFORE },
 }
 
 local function refuse(status, code, message) error { status = status, code = code, message = message } end
@@ -102,11 +102,11 @@ end
 
 function fsm.queries.rooms(state, _, ctx) return (state.people[me(ctx)] or {}).rooms or moonclave.object {} end
 
--- Returns for each member's name whether that member is online.
-function fsm.queries.members(state, a, ctx)
-  local members = {}
-  for name in pairs(my_room(state, a.room, ctx).members) do members[name] = state.online[name] or false end
-  return members
+-- Returns the number of a room's newest message, and for each member's name whether that member is online.
+function fsm.queries.room(state, a, ctx)
+  local room, members = my_room(state, a.room, ctx), {}
+  for name in pairs(room.members) do members[name] = state.online[name] or false end
+  return { said = room.said, members = members }
 end
 
 return fsm

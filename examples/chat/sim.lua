@@ -57,7 +57,7 @@ return {
     here = nothing, create = function(random) return { title = random:key() } end, leave = room,
     invite = in_room("name", name), say = in_room("text", function(random) return tostring(random:unique()) end),
   },
-  queries = { rooms = nothing, members = room, messages = room },
+  queries = { rooms = nothing, room = room, messages = room },
   weights = { say = 8, messages = 4, invite = 3, leave = 2 },
   answered = function(operation) newest = operation.name == "create" and operation.result or newest end,
   settings = { clients = 3 },

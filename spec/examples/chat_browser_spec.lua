@@ -202,11 +202,11 @@ local function talk_through_kills(url, suffix)
     function() sign_up(eve, url, "eve" .. suffix) end,
   }
   open_room(eve, "alone")
-  -- Until the next room exists, `members` does not read ctx.user, so Ann and Eve share its runs.
+  -- Until the next room exists, `room` does not read ctx.user, so Ann and Eve share its runs.
   local room = tonumber(eve:eval "document.querySelector('#rooms button').value") + 1
   for _, person in ipairs { ann, eve } do
     script(person, ([[window.seen = new Set()
-      await Promise.all(["messages", "members"].map(name => new Promise(answered => app.live(name, { room: %d },
+      await Promise.all(["messages", "room"].map(name => new Promise(answered => app.live(name, { room: %d },
         result => answered(seen.add(result.length === 0 ? "empty" : name)),
         error => answered(seen.add(error.code))))))]]):format(room))
   end
@@ -217,12 +217,12 @@ local function talk_through_kills(url, suffix)
   each_message_is_shown_once()
 
   assert.equal("[],no_room,no_room,no_room", script(eve, ([[const room = %d
-    return Promise.all([app.query("messages", { room }).then(JSON.stringify), app.query("members", { room }),
+    return Promise.all([app.query("messages", { room }).then(JSON.stringify), app.query("room", { room }),
       app.command("say", { room, text: "hello" }), app.command("invite", { room, name: "eve%s" })]
       .map(call => call.catch(error => error.code)))]]):format(room, suffix)))
   enter(eve, "Message", "anybody there " .. suffix)
   eve:sees("#messages", "anybody there")
-  becomes(ann, "[...seen].sort()", "empty,members,messages,no_room")
+  becomes(ann, "[...seen].sort()", "empty,messages,no_room,room")
   assert.equal("empty,no_room", eve:eval "[...seen].sort()")
   assert.matches(PRIVATE .. " bob 1", received(ann))
   assert.matches("anybody there " .. suffix, received(eve))
@@ -293,7 +293,7 @@ describe("the chat example in Chromium #extra", function()
     c:start "n1"
   end)
 
-  cluster.it("shows earlier messages on request", function()
+  cluster.it("shows earlier messages on request, and runs no SELECT for a message in another room", function()
     sign_up(bob, origin "n1", "wordy")
     script(bob, [[const room = await app.command("create", { title: "long" })
       await Promise.all(Array.from({ length: 103 }, () => app.command("say", { room, text: "hello" })))]])
@@ -306,6 +306,18 @@ describe("the chat example in Chromium #extra", function()
     bob:choose "Earlier messages"
     becomes(bob, shown, table.concat(numbers, ","))
     becomes(bob, "document.querySelector('#earlier').hidden", "true")
+    local function selects()
+      local sum = 0
+      for _, name in ipairs(c.names) do
+        sum = sum + c:http(name, "GET", "/metrics").body:match 'app_calls_total{kind="query",name="messages"} (%d+)'
+      end
+      return sum
+    end
+    local before = selects()
+    script(bob, [[const room = await app.command("create", { title: "other" })
+      await app.command("say", { room, text: "hello" })
+      await app.query("messages", { room })]])
+    assert.equal(before + 1, selects())
   end)
 
   cluster.it("signs people in at an OpenID provider, through a change of its keys", function()
@@ -337,7 +349,7 @@ describe("the chat example in Chromium #extra", function()
     -- Eve's token makes the nodes fetch the keys again. Ann's next request after that leads her to the provider.
     ann:reach "Message"
     ann:type "typed too late"
-    local old_token = ann:eval "sessionStorage.token"
+    local anns, bobs = ann:eval "sessionStorage.token", bob:eval "sessionStorage.token"
     provider:change_keys(false)
     sign_in(eve, "eve@example")
     local function status(name, token)
@@ -345,13 +357,16 @@ describe("the chat example in Chromium #extra", function()
     end
     for _, name in ipairs(c.names) do
       assert.equal(200, status(name, eve:eval "sessionStorage.token"))
-      cluster.eventually(name .. " refuses the old key", function() return status(name, old_token) == 401 end)
+      cluster.eventually(name .. " refuses the old keys", function()
+        return status(name, anns) == 401 and status(name, bobs) == 401
+      end)
     end
     ann:press "Enter"
     assert.not_equal(old_key, sign_in(ann, "ann@example"))
     becomes(ann, "document.querySelector('#say input').value", "typed too late")
     ann:reach "Message"
     ann:press "Enter"
+    sign_in(bob, "bob@example") -- His page has asked for the new message.
     becomes(bob, MESSAGES, "with the old key,with the new key,typed too late")
   end)
 end)

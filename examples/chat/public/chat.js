@@ -12,7 +12,9 @@ function element(tag, properties, ...children) {
 }
 
 const PAGE = 100 // the LIMIT of the query `messages`
-let room, stops = []
+let room, stop
+let said = 0 // the number of the room's newest message
+let behind = false, loading = false
 const unsent = [] // messages that the cluster has not confirmed yet
 
 // The token has expired. The room and the user's words are kept until that user has signed in again.
@@ -55,12 +57,29 @@ function showMessages(messages) {
   if (atEnd) list.scrollTop = list.scrollHeight
 }
 
-async function showEarlier() {
-  const asked = room, messages = await app.query("messages", { room, before: $("#messages").firstChild.value })
+async function load(before) {
+  const asked = room, messages = await app.query("messages", { room, before })
   if (room === asked) showMessages(messages)
 }
 
-function showMembers(members) {
+// Loads the newest messages, with one request at a time.
+async function catchUp() {
+  behind = true
+  if (loading) return
+  loading = true
+  while (behind && room) {
+    behind = false
+    await load().catch(error => {
+      report(error)
+      setTimeout(catchUp, 5000)
+    })
+  }
+  loading = false
+}
+
+function showRoom({ members, said: newest }) {
+  if (newest !== said) catchUp()
+  said = newest
   $("#members").replaceChildren(...Object.entries(members).map(([name, online]) => {
     const state = online ? "online" : "away"
     return element("li", {}, name, " ", element("small", { className: state }, state))
@@ -70,14 +89,14 @@ function showMembers(members) {
 // Shows the room with this id, or none.
 function enter(id) {
   room = id
-  stops.forEach(stop => stop())
+  said = 0
+  stop?.()
   for (const list of ["#messages", "#members"]) $(list).replaceChildren()
   for (const part of document.querySelectorAll(".room")) part.hidden = !id
   $("#earlier").hidden = true
   for (const button of $("#rooms").children) button.ariaCurrent = button.value == id
   const failed = error => error.code === "no_room" ? enter() : report(error)
-  const views = id ? { messages: showMessages, members: showMembers } : {}
-  stops = Object.entries(views).map(([query, show]) => app.live(query, { room }, show, failed))
+  stop = id && app.live("room", { room }, showRoom, failed)
 }
 
 function showRooms(rooms) {
@@ -107,7 +126,7 @@ onSubmit("#say", text => {
   return send("say", { room, text }).finally(() => unsent.shift())
 })
 $("#leave").onclick = () => send("leave", { room }).catch(report)
-$("#earlier").onclick = () => showEarlier().catch(report)
+$("#earlier").onclick = () => load($("#messages").firstChild.value).catch(report)
 $("#sign-out").onclick = signOut
 
 const here = () => app.command("here").then(resume, report)
