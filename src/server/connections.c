@@ -2,9 +2,9 @@
  * See connections.h.
  *
  * When the node has clients_max connections, a new one evicts the connection that has been idle for longest, if that is
- * at least IDLE_MS. With a secret, an idle unauthenticated connection is evicted at once. Otherwise the new connection
- * becomes one of RESERVED more, which serve only the short requests of operators. For any other request it must take
- * the place of a client with a lower role.
+ * at least IDLE_MS. With a secret, an idle connection without a token of the cluster is evicted at once, because
+ * anybody may be able to sign up as a user. Otherwise the new connection becomes one of RESERVED more, which serve only
+ * the short requests of operators. For any other request it must take the place of a client with a lower role.
  *
  * The role of a new connection is unknown until its first request. So it is always accepted: if all reserved
  * connections are taken, the least important one is evicted. No client can thus keep out `health`, /healthz or
@@ -43,11 +43,11 @@ static bool is_full(const struct server *server)
     return server->metrics.clients - server->connections.reserved >= server_clients_max(server);
 }
 
-static struct connection *longest_idle(const struct server *server, bool only_anonymous)
+static struct connection *longest_idle(const struct server *server, bool without_token)
 {
     struct connection *longest = NULL, *at;
     LIST_FOREACH (at, &server->connections.all, link) {
-        if (at->reserved || (only_anonymous && !connection_is_anonymous(at)) || at->type->is_busy(at)) continue;
+        if (at->reserved || (without_token && at->principal.access.role > ROLE_USER) || at->type->is_busy(at)) continue;
         if (longest == NULL || net_stream_active_ms(at->stream) <= net_stream_active_ms(longest->stream)) longest = at;
     }
     return longest;

@@ -6,9 +6,13 @@
 local pack, log = ...
 local USER_BYTES_MAX, ID_BYTES_MAX = 4096, 255
 
--- How the client is refused, by the code of the function's error. The cluster's own errors may be passed on.
-local REFUSALS = { unauthorized = "unauthorized", unavailable = "unavailable", timeout = "unavailable",
-  not_leader = "unavailable", overloaded = "unavailable" }
+-- How the client is refused, by the code of the function's error. The function may pass on a transient error of the
+-- cluster or of moonclave.http. The client's request has not begun then, so the client may try another node.
+local REFUSALS = { unauthorized = "unauthorized" }
+for _, code in ipairs { "unavailable", "timeout", "not_leader", "overloaded", "shutting_down", "disk_full",
+  "commit_unknown", "http_failed", "http_timeout" } do
+  REFUSALS[code] = "unavailable"
+end
 
 -- All headers that any call has read. One list for all calls lets the node find an answer with one lookup.
 local is_read, read_list = {}, ""
@@ -24,7 +28,8 @@ end
 local function watched(request)
   local only_headers = true
   local function proxy(target, note)
-    return setmetatable({}, {
+    -- The encoders ignore metatables. This field makes them refuse the proxy, which they would send as an empty table.
+    return setmetatable({ ["(copy this table with pairs)"] = pairs }, {
       __index = function(_, name)
         if not note(name) then only_headers = false end
         return target[name]
@@ -70,6 +75,10 @@ end
 
 local function refusal(err)
   local code = type(err) == "table" and REFUSALS[err.code]
+  if code and err.code:find "^http_" then -- The message may name a private address.
+    log("warn", "a request of api.authenticate failed:", err.message)
+    return { code = code, message = "api.authenticate cannot reach a service: try again" }
+  end
   if code then return { code = code, message = tostring(err.message or "api.authenticate says: " .. err.code) } end
   if type(err) == "table" and err.code then
     err = ('%s: %s (to refuse a client, use the code "unauthorized")'):format(err.code, err.message)

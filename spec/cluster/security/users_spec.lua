@@ -324,10 +324,34 @@ describe("an app with users", function()
     cluster.eventually("hal has room again", function() return ask("hal", "GET", "/v1/query/me?wait=1s") == 200 end)
   end)
 
+  cluster.it("lets no user keep others out with the connections of refused streams", function()
+    local held = { open("hog", "/v1/live", "[" .. ('{"query":"me"}'):rep(60, ",") .. "]") }
+    local _ <close> = setmetatable({}, { __close = function()
+      for _, stream in ipairs(held) do stream.socket:close() end
+      must(admin, "PATCH", "/v1/config", '{"clients_max":20000}')
+    end })
+    held[1]:sees "id: 59/"
+    must(admin, "PATCH", "/v1/config", '{"clients_max":20}')
+    for i = 2, 30 do
+      held[i] = open("hog", "/v1/query/me?live")
+      held[i]:sees "overloaded"
+    end
+    local other <close> = open("ida", "/v1/query/me")
+    assert.equal("200", other:sees "^HTTP/1.1 (%d+)")
+    assert.not_matches("<end>", held[1].text)
+  end)
+
   cluster.it("ends a user's streams, and forgets the user, when its time ends", function()
-    local token = "jon." .. in_ms(1500)
-    local all = { open(token, "/v1/query/me?live"), open(token, "/live/me"), open(token, "/events?name=jon"),
-      open(token, "/v1/live", '[{"query":"me"},{"query":"notice"}]') }
+    local ms, token = 150, nil
+    local all = cluster.eventually("all streams begin within the user's time", function()
+      ms = ms * 2
+      token = "jon." .. in_ms(ms)
+      local opened, in_time = { open(token, "/v1/query/me?live"), open(token, "/live/me"),
+        open(token, "/events?name=jon"), open(token, "/v1/live", '[{"query":"me"},{"query":"notice"}]') }, true
+      for _, stream in ipairs(opened) do in_time = stream:sees ".*sign in again":find '"jon"' and in_time end
+      if in_time then return opened end
+      for _, stream in ipairs(opened) do stream.socket:close() end
+    end)
     for _, stream in ipairs(all) do
       local _ <close> = stream
       stream:sees '"jon".*\n\nevent: failed\ndata: {"code":"unauthorized"[^\n]*sign in again.*<end>'
@@ -387,10 +411,12 @@ describe("an app with users", function()
     end
     try(401, "this token is forged", "refused")
     try(503, "the key server is down", "down")
+    try(503, "this node is stopping", "stopping")
+    try(503, "cannot reach a service", "unreachable")
     try(401, "expired", "ann.1")
     for token, why in pairs { raises = "api.lua:%d+: private words", text = "it returned a string",
       no_id = "id is not a string", not_plain = "greet: a function", huge = "a user of %d+ bytes",
-      no_time = "`expires` is not a number" } do
+      no_time = "`expires` is not a number", sends_headers = "copy this table with pairs" } do
       try(500, "api.authenticate failed", token)
       logged("api.authenticate failed: [^\n]*" .. why)
     end
@@ -413,6 +439,38 @@ describe("an app with users", function()
     local code, text = cluster.moonclave("inspect", "replay", c.nodes[leader].data)
     assert.equal(0, code, text)
     assert.matches('caller [^\n]* as [^\n]*"zoe"[^\n]*\n +=> [^\n]*"zoe"', text)
+  end)
+end)
+
+describe("the users of a module", function()
+  with_cluster(function()
+    cluster.write_file(folder .. "/fsm.lua", [[
+      local fsm = require "moonclave.app" { version = 1 }
+      fsm.use("notes", { access = { add = "user", mine = "user" },
+        commands = { add = function(_, _, ctx) ctx.sql.put("rows", { owner = ctx.user.id }) end },
+        queries = { me = function(_, _, ctx) return ctx.user.id end },
+        sql = { tables = { rows = { columns = { owner = "string" }, key = { "owner" } } },
+          queries = { mine = "SELECT owner FROM {rows} WHERE owner = :user", all = "SELECT owner FROM {rows}" } } })
+      function fsm.queries.nested() return fsm.query "notes.me" end
+      return fsm]])
+    cluster.write_file(folder .. "/api.lua", [[return { access = { nested = "user" },
+      authenticate = function(request) return { id = request.headers.authorization:sub(8) } end }]])
+    return cluster.new { nodes = 1, app = folder }
+  end)
+
+  cluster.it("get only their own live results, from its SELECT and from a query that the app calls", function()
+    local list = '[{"query":"notes.mine"},{"query":"nested"},{"query":"notes.all"},' ..
+      '{"query":"$sql","arguments":{"sql":"SELECT * FROM notes_rows"}}]'
+    local ann <close> = open("ann", "/v1/live", list)
+    local bob <close> = open("bob", "/v1/live", list)
+    for name, stream in pairs { ann = ann, bob = bob } do
+      must(name, "POST", "/v1/command/notes.add")
+      stream:sees('id: 0/%S+\ndata: %[{"owner":"' .. name .. '"}%]')
+      stream:sees('id: 1/%S+\ndata: "' .. name .. '"')
+      for closed = 2, 3 do stream:sees("id: " .. closed .. '/\nevent: failed\ndata: {"code":"forbidden"') end
+    end
+    assert.not_matches('"bob"', ann.text)
+    assert.not_matches('"ann"', bob.text)
   end)
 end)
 

@@ -9,6 +9,9 @@ end
 local SPECIAL = {
   refused = function() return nil, { code = "unauthorized", message = "this token is forged" } end,
   down = function() return nil, { code = "unavailable", message = "the key server is down" } end,
+  stopping = function() return nil, { code = "shutting_down", message = "this node is stopping" } end,
+  unreachable = function() return require("moonclave.http").request { url = "private words" } end,
+  sends_headers = function(request) return cluster.query("echo", request.headers) and { id = "ann" } end,
   raises = function() error "private words" end,
   text = function() return "ann" end,
   no_id = function() return { id = 7 } end,
