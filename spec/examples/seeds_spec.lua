@@ -49,8 +49,9 @@ describe("under the simulator's faults", function()
       local text, found = shell.read(path):gsub(right:gsub("%p", "%%%0"), wrong)
       assert.equal(1, found)
       shell.write(path, text)
-      assert.error_matches(function() sim.check(folder, { seeds = 100, shrink_seconds = 0 }) end,
-        expected .. " does not hold")
+      -- The chat's mistakes need no fault, and its model takes seconds to rule out all orders of unknown outcomes.
+      local options = { seeds = 100, shrink_seconds = 0, faults = app == "chat" and "none" or nil }
+      assert.error_matches(function() sim.check(folder, options) end, expected .. " does not hold")
     end)
   end
 end)
