@@ -235,4 +235,59 @@ describe("on small disks", function()
     count = cluster.eventually("the node goes on", function() return post "add".body:match "^%d+" end)
     has_all_rows()
   end)
+
+  cluster.it("a change of more rows than the WAL has space for is done whole, also after a crash #extra", function()
+    local app = cluster.folder()
+    finally(function() cluster.remove(app) end)
+    cluster.write_file(app .. "/fsm.lua", [[
+      local fsm = { commands = {} }
+      fsm.sql = { tables = {
+        t = { columns = { part = "integer", n = "integer", text = "string" }, key = { "part", "n" } } } }
+      local function put(ctx, part, n) ctx.sql.put("t", { part = part, n = n, text = ("x"):rep(900) }) end
+      function fsm.commands.add(_, _, ctx) for n = 1, 900 do put(ctx, math.min(n % 3, 1), ctx.index * 900 + n) end end
+      function fsm.commands.clear(_, part, ctx) ctx.sql.delete("t", { part = part }, {}) end
+      function fsm.commands.scatter(_, _, ctx)
+        for n = 6, ctx.index * 900, 6 do ctx.sql.put("t", { part = 1, n = n, text = "" }) end
+        return ctx.index * 150
+      end
+      function fsm.commands.renew(_, part, ctx)
+        put(ctx, part, -1)
+        ctx.sql.delete("t", { part = part }, {})
+        put(ctx, part, -2)
+      end
+      return fsm]])
+    local c <close> = on_disks({ 280 }, app)
+    local function post(path, body) return assert(c:http("n1", "POST", "/v1/" .. path, body or "{}")) end
+    local function count() return post("sql?timeout=55", '{"sql":"SELECT count(*) AS n FROM t"}').body end
+    local rows = 0
+    while post "command/add".status == 200 do rows = rows + 900 end
+    assert.equal(('[{"n":%d}]'):format(rows), count())
+    assert.equal(200, post("command/clear", "0").status)
+    assert.equal(('[{"n":%d}]'):format(rows // 3 * 2), count())
+    local added = cluster.eventually("rows are taken", function() return tonumber(post "command/scatter".body) end)
+    assert.equal(('[{"n":%d}]'):format(rows // 3 * 2 + added), count())
+    assert.not_matches("cannot be written", c:log "n1")
+
+    -- Another program's read keeps the WAL from being used again, so the second delete stops halfway.
+    local held, file = c.folder .. "/held", c.nodes.n1.data .. "/tables.db"
+    local reader = cluster.process("nsenter", { "-U", "-m", "--preserve-credentials", "-t", c.nodes.n1.process.pid,
+      "sqlite3", "-readonly", file, "BEGIN", "SELECT count(*) FROM t",
+      (".shell touch %s; while test -e %s; do sleep 0.1; done"):format(held, held) }, { log = held .. ".log" })
+    cluster.eventually("the read", function() return uv.fs_stat(held), cluster.read_file(reader.log) end)
+    assert.equal(200, post("command/renew", "1").status)
+    cluster.eventually("a full disk", function() return c:log "n1":find "the SQL tables cannot be written" end)
+    local disk = ("/proc/%d/root%s"):format(reader.pid, c.nodes.n1.data)
+    c:kill "n1"
+    expect.exit(0, cluster.execute("cp", { "-a", disk .. "/.", c.nodes.n1.data }))
+    os.remove(held)
+    cluster.wait(reader)
+    local function unfinished()
+      return cluster.execute("sqlite3", { "-readonly", file, "SELECT done FROM _unfinished" })
+    end
+    expect.exit(0, unfinished())
+    c.options.wrap = nil
+    c:start()
+    assert.equal('[{"n":1}]', count())
+    assert.matches("no such table", expect.exit(1, unfinished()))
+  end)
 end)

@@ -259,23 +259,34 @@ static void append_range(struct buffer *sql, struct slice table, struct mp_reade
     }
 }
 
+/* Only some builds of SQLite have DELETE with LIMIT. */
 static int delete_rows(struct tables_writer *writer, struct slice name, bool expires, struct mp_reader *values,
-                       uint32_t count)
+                       uint32_t count, int64_t rows_max)
 {
+    const struct slice table = find_table(buffer_slice(&writer->schema), name);
     struct buffer sql = {0};
     sqlite3_stmt *statement;
-    buffer_append_format(&sql, "DELETE FROM " NAME " WHERE %s", TEXT(name), expires ? "_index <= ?" : "1");
-    if (!expires) append_range(&sql, find_table(buffer_slice(&writer->schema), name), *values, count);
+    buffer_append_text(&sql, "DELETE");
+    if (rows_max < INT64_MAX) {
+        buffer_append_format(&sql, " FROM " NAME " WHERE (", TEXT(name));
+        append_names(&sql, list(table, "key"), "\"");
+        buffer_append_text(&sql, ") IN (SELECT ");
+        append_names(&sql, list(table, "key"), "\"");
+    }
+    buffer_append_format(&sql, " FROM " NAME " WHERE %s", TEXT(name), expires ? "_index <= ?" : "1");
+    if (!expires) append_range(&sql, table, *values, count);
+    if (rows_max < INT64_MAX) buffer_append_format(&sql, " LIMIT %lld)", (long long)rows_max);
     int result = prepare(writer->db, &sql, &statement);
     if (result == SQLITE_OK) result = run(statement, values, count, (struct slice){0});
     sqlite3_finalize(statement);
     return result;
 }
 
-int tables_change(struct tables_writer *writer, struct slice changes)
+int tables_change(struct tables_writer *writer, struct slice changes, size_t *done, int64_t rows_max)
 {
     int result = SQLITE_OK;
-    for (struct mp_reader reader = mp_reader_of(changes); result == SQLITE_OK && !mp_at_end(&reader);) {
+    for (int64_t left = rows_max; result == SQLITE_OK && *done < changes.size && left > 0;) {
+        struct mp_reader reader = mp_reader_of(slice_of(changes.data + *done, changes.size - *done));
         uint32_t count;
         uint64_t kind;
         struct slice name; /* of a ROWS_SCHEMA: the schema */
@@ -287,7 +298,9 @@ int tables_change(struct tables_writer *writer, struct slice changes)
         else if (kind == ROWS_PUT)
             result = put_row(writer, name, &reader, count - 2);
         else
-            result = delete_rows(writer, name, kind == ROWS_EXPIRE, &reader, count - 2);
+            result = delete_rows(writer, name, kind == ROWS_EXPIRE, &reader, count - 2, left);
+        if (left < INT64_MAX) left -= sqlite3_changes64(writer->db);
+        if (left > 0 || kind == ROWS_SCHEMA || kind == ROWS_PUT) *done = (size_t)(reader.at - changes.data);
     }
     return result;
 }

@@ -42,7 +42,7 @@ int store_tables_digest(sqlite3 *db, struct tables_digest *digest)
     *digest = (struct tables_digest){0};
     int result = tables_read_position(db, &digest->position, NULL);
     if (result != SQLITE_OK) return result;
-    result = sqlite3_prepare_v2(db, "SELECT name FROM sqlite_master WHERE type = 'table' AND name <> '_moonclave'", -1,
+    result = sqlite3_prepare_v2(db, "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB '_*'", -1,
                                 &names, NULL);
     while (result == SQLITE_OK && sqlite3_step(names) == SQLITE_ROW)
         result = add_rows(db, (const char *)sqlite3_column_text(names, 0), digest);

@@ -27,8 +27,9 @@ struct tables_writer {
 int tables_read_position(sqlite3 *db, struct tables_position *position, struct tables_writer *writer);
 
 /* ---- changes.c ---- */
-/* Makes these changes within the caller's transaction. */
-int tables_change(struct tables_writer *writer, struct slice changes);
+/* Makes the changes from the offset *done on, within the caller's transaction, and advances it past those that are
+ * complete. Stops after rows_max rows, also within a delete, unless that is INT64_MAX. */
+int tables_change(struct tables_writer *writer, struct slice changes, size_t *done, int64_t rows_max);
 void tables_set_schema(struct tables_writer *writer, struct slice schema); /* Also finalizes all statements. */
 
 /* ---- vfs_paced.c ---- */

@@ -14,6 +14,7 @@
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #define CHECKPOINT_PAGES   8192       /* the length of the WAL at which a checkpoint is made: 32 MiB */
@@ -23,6 +24,9 @@
 #define FREEZE_WAIT_MS     3000       /* how long one waits that must be complete */
 #define SYNC_BYTES         (8u << 20) /* a received file is synced in such steps, so that no sync holds up the log */
 #define PROGRESS_STEPS     100000
+#define PAGE_BYTES         4096
+#define ROW_PAGES          8 /* that changing one row may write, with its indexes */
+#define STEP_PAGES_MIN     256
 
 static const char *const file_names[TABLES_FILES] = {TABLES_FILE, "tables.damaged", "tables.incoming", "tables.restore",
                                                      "tables.queue"};
@@ -34,6 +38,8 @@ struct store_tables {
     struct tables_writer writer;
     int wal_pages, tried_pages; /* the length of the WAL now, and at the last checkpoint that could not empty it */
     uint64_t copy, copy_size;   /* the frozen file; copy 0: none */
+    bool unfinished;            /* the file may have a part of a write, so readers are excluded */
+    size_t done;                /* the bytes of that write's changes that are committed */
     atomic_bool failed;         /* the disk has failed, so closing must write nothing */
 };
 
@@ -156,6 +162,94 @@ static enum error_code open_own(struct store_tables *tables, struct tables_repor
     return code;
 }
 
+static void exclude_readers(struct store_tables *tables, bool excluded)
+{
+    if (tables->options.exclude_readers != NULL) tables->options.exclude_readers(tables->options.context, excluded);
+}
+
+/* The file is read through SQLite's own descriptor, because closing another one would release SQLite's locks. */
+static struct store_file own_file(struct store_tables *tables)
+{
+    struct store_file file = {.name = tables->names[TABLES_OWN]};
+    sqlite3_file_control(tables->writer.db, NULL, SQLITE_FCNTL_FILE_POINTER, &file.handle);
+    return file;
+}
+
+/* ---- writing on a disk that is nearly full ----
+ *
+ * The WAL must hold every page that a transaction changes. So a batch of scattered rows might never fit, nor the very
+ * delete that is to free space. Such a write takes several transactions. Meanwhile the file is at no index of the log,
+ * so no SELECT runs. After a full disk the host repeats the same write, which goes on where it has stopped. For the
+ * next process, the first row of the table `_unfinished` has the write, and each further row says how far it has come.
+ */
+
+/* Returns the number of pages after which a transaction should end, or 0 if the disk has space for any. */
+static int64_t step_pages(struct store_tables *tables)
+{
+    struct store_file file = own_file(tables);
+    struct statvfs disk;
+    uint64_t size;
+    if (tables->options.vfs != NULL || statvfs(tables->options.folder, &disk) != 0 || disk.f_blocks == 0 ||
+        store_file_size(&file, &size, NULL) != ERROR_OK)
+        return 0;
+    uint64_t free_bytes = (uint64_t)disk.f_bavail * disk.f_frsize;
+    return free_bytes / 2 > size ? 0 : STEP_PAGES_MIN + (int64_t)(free_bytes / 4 / PAGE_BYTES);
+}
+
+static int pages_written(sqlite3 *db, bool resets)
+{
+    int pages = 0;
+    sqlite3_db_status(db, SQLITE_DBSTATUS_CACHE_WRITE, &pages, &(int){0}, resets);
+    return pages;
+}
+
+static int keep_unfinished(sqlite3 *db, struct tables_position position, struct slice changes, size_t done)
+{
+    const uint64_t values[] = {position.index, position.hash, hash_bytes(changes.data, changes.size), done};
+    sqlite3_stmt *keep = NULL;
+    int result = execute(db, "CREATE TABLE IF NOT EXISTS _unfinished (log_index, state_hash, checksum, done, changes)");
+    if (result == SQLITE_OK)
+        result = sqlite3_prepare_v2(
+            db, "INSERT INTO _unfinished SELECT ?, ?, ?, ?, iif(count(*), NULL, ?) FROM _unfinished", -1, &keep, NULL);
+    for (int i = 0; i < 4 && result == SQLITE_OK; i++) result = sqlite3_bind_int64(keep, i + 1, (int64_t)values[i]);
+    if (result == SQLITE_OK) result = sqlite3_bind_blob64(keep, 5, changes.data, changes.size, SQLITE_STATIC);
+    if (result == SQLITE_OK) sqlite3_step(keep);
+    int ended = sqlite3_finalize(keep);
+    return result != SQLITE_OK ? result : ended;
+}
+
+static int next_transaction(struct store_tables *tables, struct tables_position position, struct slice changes,
+                            size_t done)
+{
+    sqlite3 *db = tables->writer.db;
+    tables->unfinished = true;
+    exclude_readers(tables, true);
+    int result = keep_unfinished(db, position, changes, done);
+    if (result == SQLITE_OK) result = execute(db, "COMMIT");
+    if (result != SQLITE_OK) return result;
+    tables->done = done;
+    pages_written(db, true);
+    if (tables->copy == 0) result = checkpoint(tables, SQLITE_CHECKPOINT_RESTART, CHECKPOINT_WAIT_MS);
+    return result == SQLITE_OK || result == SQLITE_BUSY ? execute(db, "BEGIN IMMEDIATE") : result;
+}
+
+/* Begins and ends within a transaction, which is nearly always the same one. */
+static int change_in_steps(struct store_tables *tables, struct tables_position position, struct slice changes)
+{
+    sqlite3 *db = tables->writer.db;
+    int result = SQLITE_OK;
+    pages_written(db, true);
+    for (size_t done = tables->done; result == SQLITE_OK;) {
+        const int64_t pages = step_pages(tables);
+        result = tables_change(&tables->writer, changes, &done, pages > 0 ? pages / ROW_PAGES : INT64_MAX);
+        if (result != SQLITE_OK || done >= changes.size) break;
+        result = is_stopping(tables) ? SQLITE_INTERRUPT : sqlite3_db_cacheflush(db);
+        if (result == SQLITE_OK && pages_written(db, false) >= pages)
+            result = next_transaction(tables, position, changes, done);
+    }
+    return result == SQLITE_OK && tables->unfinished ? execute(db, "DROP TABLE IF EXISTS _unfinished") : result;
+}
+
 /* ---- writing ---- */
 
 /* Writes to a deleted file succeed, and are lost when it is closed. */
@@ -168,21 +262,14 @@ static bool is_in_place(struct store_tables *tables)
     return !moved && (has_wal || tables->options.vfs != NULL);
 }
 
-static int commit(struct tables_writer *writer, const struct tables_job *job, struct slice changes)
+static int commit(struct store_tables *tables, const struct tables_job *job, struct slice changes)
 {
+    struct tables_writer *writer = &tables->writer;
     int result = execute(writer->db, job->sync || job->copy != 0 ? "PRAGMA synchronous = FULL; BEGIN IMMEDIATE"
                                                                  : "PRAGMA synchronous = NORMAL; BEGIN IMMEDIATE");
-    if (result == SQLITE_OK) result = tables_change(writer, changes);
+    if (result == SQLITE_OK) result = change_in_steps(tables, job->position, changes);
     if (result == SQLITE_OK) result = write_position(writer->db, job->position);
     return result == SQLITE_OK ? execute(writer->db, "COMMIT") : result;
-}
-
-/* The file is read through SQLite's own descriptor, because closing another one would release SQLite's locks. */
-static struct store_file own_file(struct store_tables *tables)
-{
-    struct store_file file = {.name = tables->names[TABLES_OWN]};
-    sqlite3_file_control(tables->writer.db, NULL, SQLITE_FCNTL_FILE_POINTER, &file.handle);
-    return file;
 }
 
 /* A checkpoint that a reader or a full disk prevents is tried again later. Readers that always overlap would keep the
@@ -230,8 +317,13 @@ static enum error_code write_own(struct store_tables *tables, const struct table
     if (!is_in_place(tables))
         return error_set(&report->error, ERROR_CORRUPT, "%s: it was deleted or moved", tables->names[TABLES_OWN]);
     if (job->size > 0 && read_queue(tables, job, report) != ERROR_OK) return report->error.code;
-    int result = commit(writer, job, job->size > 0 ? buffer_slice(&report->bytes) : job->bytes);
+    int result = commit(tables, job, job->size > 0 ? buffer_slice(&report->bytes) : job->bytes);
     report->position = job->position;
+    if (result == SQLITE_OK && tables->unfinished) {
+        tables->unfinished = false;
+        tables->done = 0;
+        exclude_readers(tables, false);
+    }
     if (result == SQLITE_OK) return after_commit(tables, job, report);
     enum error_code code = failure(tables->names[TABLES_OWN], writer->db, result, &report->error);
     if (code == ERROR_CORRUPT && result != SQLITE_CORRUPT && result != SQLITE_NOTADB)
@@ -244,6 +336,37 @@ static enum error_code write_own(struct store_tables *tables, const struct table
         result = checkpoint(tables, SQLITE_CHECKPOINT_RESTART, CHECKPOINT_WAIT_MS);
     if (result == SQLITE_OK || result == SQLITE_BUSY || result == SQLITE_FULL) return code;
     return failure(tables->names[TABLES_OWN], writer->db, result, &report->error);
+}
+
+/* Completes the write that the last process has left in `_unfinished`, if there is one. Closes the file on failure. */
+static enum error_code finish_write(struct store_tables *tables, struct tables_report *report)
+{
+    struct tables_job job = {.kind = TABLES_WRITE, .sync = true};
+    sqlite3_stmt *row;
+    int result =
+        sqlite3_prepare_v2(tables->writer.db,
+                           "SELECT log_index, state_hash, changes, checksum, (SELECT max(done) FROM _unfinished)"
+                           " FROM _unfinished ORDER BY rowid",
+                           -1, &row, NULL);
+    tables->unfinished = result != SQLITE_ERROR;
+    tables->done = 0;
+    if (!tables->unfinished) return ERROR_OK;
+    if (result == SQLITE_OK && (result = sqlite3_step(row)) == SQLITE_ROW) {
+        job.position =
+            (struct tables_position){(uint64_t)sqlite3_column_int64(row, 0), (uint64_t)sqlite3_column_int64(row, 1)};
+        const void *changes = sqlite3_column_blob(row, 2);
+        buffer_append(&report->bytes, changes, (size_t)sqlite3_column_bytes(row, 2));
+        job.bytes = buffer_slice(&report->bytes);
+        tables->done = (size_t)sqlite3_column_int64(row, 4);
+        if (hash_bytes(job.bytes.data, job.bytes.size) != (uint64_t)sqlite3_column_int64(row, 3))
+            result = SQLITE_CORRUPT;
+    }
+    sqlite3_finalize(row);
+    if (result == SQLITE_DONE) result = SQLITE_CORRUPT;
+    enum error_code code = result == SQLITE_ROW ? write_own(tables, &job, report)
+                                                : failure(tables->names[TABLES_OWN], NULL, result, &report->error);
+    if (code != ERROR_OK) close_own(tables, false);
+    return code;
 }
 
 static enum error_code read_frozen(struct store_tables *tables, const struct tables_job *job,
@@ -378,7 +501,8 @@ static enum error_code restore(struct store_tables *tables, const struct tables_
         return error_set(error, ERROR_CORRUPT, "this node was not sent the SQL tables of the backup");
     int result = connect(tables, which, &writer.db);
     if (result == SQLITE_OK && which == TABLES_INCOMING) result = create_position(writer.db);
-    if (result == SQLITE_OK && which == TABLES_INCOMING) result = tables_change(&writer, job->bytes);
+    if (result == SQLITE_OK && which == TABLES_INCOMING)
+        result = tables_change(&writer, job->bytes, &(size_t){0}, INT64_MAX);
     if (result == SQLITE_OK) result = tables_read_position(writer.db, &found, NULL);
     bool fits = same_position(found, job->from) || same_position(found, job->position);
     if (result == SQLITE_OK && fits) result = write_position(writer.db, job->position);
@@ -392,11 +516,6 @@ static enum error_code restore(struct store_tables *tables, const struct tables_
 
 /* ---- jobs ---- */
 
-static void exclude_readers(struct store_tables *tables, bool excluded)
-{
-    if (tables->options.exclude_readers != NULL) tables->options.exclude_readers(tables->options.context, excluded);
-}
-
 static enum error_code reopen(struct store_tables *tables, const struct tables_job *job, struct tables_report *report)
 {
     enum error_code code = ERROR_OK;
@@ -408,6 +527,7 @@ static enum error_code reopen(struct store_tables *tables, const struct tables_j
     if (code == ERROR_OK && !exists(tables, tables->names[TABLES_OWN]))
         code = delete_database(tables, TABLES_OWN, true, &report->error);
     if (code == ERROR_OK) code = open_own(tables, report);
+    if (code == ERROR_OK) code = finish_write(tables, report);
     exclude_readers(tables, false);
     return code;
 }
