@@ -6,6 +6,7 @@
  *   from_json(text) -> bytes, value   Parses JSON as a node does (protocol/http/json.h). The bytes are its msgpack.
  *   to_json(bytes, at, size) -> text, after   Converts the msgpack value at a position, if it has at most that size.
  *   select(folder, select) -> rows    Runs a SELECT (base/types/select.h) on the tables.db in a folder.
+ *   check_tables(folder) -> true      Checks that tables.db as a node does before it restores the file.
  *   checksum(bytes) -> integer        Returns the hash that protects a history.
  *   check_log(bytes, index, chain) -> log    Checks entries (raft/entry.h) that should follow the one with this index
  *                                     and chain; without a chain, any entry of that index. Returns the part that does,
@@ -40,6 +41,7 @@
 #include "script/bundle.h"
 #include "store/snapshot/backup.h"
 #include "store/tables/reader.h"
+#include "store/tables/tables.h"
 
 #define READER       "moonclave.archive.reader"
 #define PIECE_BYTES  (1u << 20)
@@ -272,6 +274,16 @@ static int select_rows(lua_State *L)
     return push_failure(L, &error);
 }
 
+static int check_database(lua_State *L)
+{
+    struct store_tables *tables = store_tables_new(&(struct store_tables_options){.folder = luaL_checkstring(L, 1)});
+    struct tables_report report;
+    store_tables_run(tables, &(struct tables_job){.kind = TABLES_CHECK, .file = TABLES_OWN}, &report);
+    store_tables_free(tables);
+    lua_pushboolean(L, true);
+    return report.error.code == ERROR_OK ? 1 : push_failure(L, &report.error);
+}
+
 static int checksum(lua_State *L)
 {
     struct slice bytes = check_slice(L, 1);
@@ -331,13 +343,9 @@ int luaopen_moonclave_archive(lua_State *L)
         {"feed", feed}, {"finish", finish},      {"system", get_system}, {"state", read_state},     {"origin", origin},
         {"rest", rest}, {"close", close_reader}, {"__gc", close_reader}, {"__close", close_reader}, {NULL, NULL},
     };
-    static const luaL_Reg functions[] = {{"reader", new_reader},
-                                         {"checksum", checksum},
-                                         {"select", select_rows},
-                                         {"from_json", from_json},
-                                         {"to_json", to_json},
-                                         {"check_log", check_log},
-                                         {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"reader", new_reader},   {"checksum", checksum}, {"select", select_rows},  {"check_tables", check_database},
+        {"from_json", from_json}, {"to_json", to_json},   {"check_log", check_log}, {NULL, NULL}};
     define_type(L, READER, reader);
     luaL_newlib(L, functions);
     return 1;

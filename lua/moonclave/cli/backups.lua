@@ -6,6 +6,7 @@ local fail = require "moonclave.cli.cluster".fail
 local fsm = require "moonclave.fsm"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"
+local temporary_rows = require "moonclave.cli.export.rows"
 
 local M = {}
 
@@ -170,14 +171,14 @@ function M.each_piece(cluster, what, path, take)
   if path ~= "-" then file:close() end
 end
 
--- Reads a backup from a file. Returns the reader that holds it, and a description of it. `tables` is nil, or a file
--- from M.create, which gets the SQL tables. With `without_rows`, the file need not have them.
-function M.read(cluster, path, tables, without_rows)
+-- Reads a backup from a file. Returns the reader that holds it, and a description of it. `take_rows` is nil, or is
+-- called with each piece of the SQL tables. With `without_rows`, the file need not have them.
+function M.read(cluster, path, take_rows, without_rows)
   local reader, about = archive.reader(), nil
   M.each_piece(cluster, "checking", path, function(bytes)
     if bytes then
       local data, rows, text = reader:feed(bytes)
-      if data and tables then tables:write(rows) end
+      if data and take_rows and rows ~= "" then take_rows(rows) end
       return data, rows, text
     end
     local code, text
@@ -199,13 +200,9 @@ local function changed_settings(settings)
   return list[1] and table.concat(list, ", ") or "the defaults"
 end
 
--- Describes a backup file for `--verify`, as a table and as text. With `tables_path`, also writes its SQL tables
--- there.
-function M.verify(cluster, path, tables_path)
-  local tables <close> = tables_path and M.create(tables_path)
-  local reader <close>, about = M.read(cluster, path, tables)
-  if tables and not about.tables then fail("not_found", "%s: its app has no SQL tables", path) end
-  if tables then tables:keep() end
+-- Reads a backup file as M.read does, and describes it as a table and as text.
+function M.describe(cluster, path, take_rows)
+  local reader <close>, about = M.read(cluster, path, take_rows)
   local app, files, members = reader:system(), 0, {}
   for _ in pairs((fsm.files(app.bundle))) do files = files + 1 end
   for i, member in ipairs(about.members) do
@@ -221,13 +218,33 @@ function M.verify(cluster, path, tables_path)
     ("app       %s, %d file%s%s"):format(about.app, files, files == 1 and "" or "s",
       app.error and ", which does not load: " .. app.error or ""),
     ("state     %s, hash %s"):format(M.items(about), about.state_hash),
-    "data      " .. M.bytes(about.bytes) .. (about.tables and ", and SQL tables of " .. M.bytes(about.tables) or "") ..
-      (tables and ", written to " .. tables_path or ""),
+    "data      " .. M.bytes(about.bytes) .. (about.tables and ", and SQL tables of " .. M.bytes(about.tables) or ""),
     ("sessions  %d open, %d idempotency keys"):format(about.sessions, about.keys),
     "settings  " .. changed_settings(about.settings),
     "members   " .. table.concat(members, ", "),
     past and "history   " .. about.history,
   }, "\n  ")
+end
+
+-- Does `--verify`. With `tables_path`, also writes the SQL tables there, even if they are damaged. A node sends their
+-- file as it is, so the checksums do not show damage that the file had before.
+function M.verify(cluster, path, tables_path)
+  local tables <close> = tables_path and M.create(tables_path)
+  local copy <close> = temporary_rows.new(tables_path or "-")
+  local about, text = M.describe(cluster, path, function(bytes)
+    copy:feed(bytes)
+    if tables then tables:write(bytes) end
+  end)
+  if tables and not about.tables then fail("not_found", "%s: its app has no SQL tables", path) end
+  if not about.tables then return about, text end
+  local sound, code, why = archive.check_tables(copy.folder)
+  if tables then tables:keep() end
+  if code == "corrupt" then
+    fail(code, "%s: the SQL tables were already damaged on the node that has made this backup: %s", path,
+      "back up another node, and see `moonclave help guide/operating`")
+  end
+  if not sound then fail(code, "%s: the SQL tables cannot be checked: %s", path, why) end
+  return about, text .. (tables and "\n  tables    written to " .. tables_path or "")
 end
 
 return M

@@ -188,7 +188,7 @@ local function use_archive(options)
   end
   local temporary <close> = storages.temporary()
   local path = make_moment(options, alone, temporary)
-  local about, text = backups.verify(alone, path)
+  local about, text = backups.describe(alone, path)
   if options.output then
     local file <close> = backups.create(options.output)
     backups.each_piece(alone, "writing", path, function(bytes) return not bytes or file:write(bytes) or true end)

@@ -1,5 +1,5 @@
 -- Turns the rows of SQL tables into JSON lines. The backup's file of tables waits in a temporary folder, and is read in
--- pages, in the order in which the rows were written.
+-- pages, in the order in which the rows were written. `backup --verify` checks the file in such a folder too.
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
