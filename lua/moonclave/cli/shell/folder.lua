@@ -44,6 +44,16 @@ function M.describe(about)
   return table.concat(lines, "\n")
 end
 
+-- Checks the SQL tables as folder:tables() does. A file that is older than the snapshot counts as damaged too.
+function M.tables(folder)
+  local tables = folder:tables()
+  if tables and not tables.damage and tables.index < tables.needed then
+    tables.damage = ("tables.db: it has the rows up to index %d, and the snapshot needs them up to %d"):format(
+      tables.index, tables.needed)
+  end
+  return tables
+end
+
 -- Was the node's state found wrong, and not repaired before the node stopped?
 function M.diverged(about)
   local file <close> = io.open(about.folder .. "/diverged")

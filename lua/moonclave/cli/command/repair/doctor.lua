@@ -39,12 +39,8 @@ end
 local function examine(folder, quiet)
   local shown = not quiet and tty.isatty(2)
   local case = { about = folder:about(), findings = folder:check(shown and progress or nil), peers = {} }
-  case.tables = folder:tables()
+  case.tables = view.tables(folder)
   if shown then io.stderr:write "\r\27[K" end
-  if case.tables and not case.tables.damage and case.tables.index < case.tables.needed then
-    case.tables.damage = ("tables.db: it has the rows up to index %d, and the snapshot needs them up to %d"):format(
-      case.tables.index, case.tables.needed)
-  end
   case.lacks_rows = case.tables and case.tables.damage
   local others = false
   for _, finding in ipairs(case.findings) do

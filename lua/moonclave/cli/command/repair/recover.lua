@@ -31,6 +31,15 @@ local function check(folder, about, id)
   end
 end
 
+-- The other survivors join with empty folders, so none could send the SQL tables afterwards.
+local function check_tables(folder, path)
+  local tables = view.tables(folder)
+  if not tables or not tables.damage then return end
+  fail("corrupt", "%s/%s. %s", path, tables.damage, tables.needed == 0 and
+    "The log has all rows: move tables.db* away, and try again" or
+    "Replace tables.db* by those of another stopped survivor, recover that one, or go on with --trust-tables")
+end
+
 -- Raises if another survivor has the later last entry. As in an election (§5.4.1), that one has all committed entries.
 local function compare(about, path)
   local other <close> = folders.open(path)
@@ -119,6 +128,7 @@ came back, would continue without this node.
   arguments = { "DATA" }, needs = 1,
   flags = {
     { "compare", "folders of other survivors: refuse if one of them has more", value = "DATA,..." },
+    { "trust-tables", "do not check the SQL tables, which takes long if they are large" },
     { "id", "refuse if the folder belongs to another node", value = "ID" },
     { "yes", "do not ask for confirmation" },
   },
@@ -126,6 +136,7 @@ came back, would continue without this node.
     local folder <close> = folders.open(options[1])
     local about, others = folder:about(), {}
     check(folder, about, options.id)
+    if not options.trust_tables then check_tables(folder, about.folder) end
     for path in (options.compare or ""):gmatch "[^,]+" do compare(about, path) end
     for _, server in ipairs(about.servers) do
       if server.id ~= about.id then others[#others + 1] = server end
