@@ -65,18 +65,18 @@ describe("the SQL tables of a cluster", function()
   end
   local function copies(name) return select(2, c:log(name):gsub("has a copy of the SQL tables", "")) end
 
-  setup(function()
+  lazy_setup(function()
     cluster.run(function()
       c = cluster.new { flags = FLAGS }
       c.app = c.folder .. "/fsm.lua"
       cluster.write_file(c.app, FSM)
       c:start()
+      add("n1", 2000)
     end)
   end)
-  teardown(function() cluster.run(function() c:close() end) end)
+  lazy_teardown(function() cluster.run(function() c:close() end) end)
 
   cluster.it("have each row once after all nodes are killed, without a copy", function()
-    add("n1", 2000)
     for _, name in ipairs(c.names) do post(name, "/v1/snapshot") end
     expect_all_rows()
     local acknowledged
@@ -201,6 +201,44 @@ describe("the SQL tables of a cluster", function()
     run("backup", without, "--addr", address)
   end)
 
+  cluster.it("are found damaged in a backup, which still restores the state", function()
+    local alone <close> = cluster.started { nodes = 1, app = c.app, flags = FLAGS }
+    local path, backup, address = alone.nodes.n1.data .. "/tables.db", alone.folder .. "/backup", alone:address "n1"
+    assert.equal("2000", alone:http("n1", "POST", "/v1/command/add", '{"rows":2000}').body)
+    run("snapshot", "--addr", address)
+    alone:stop "n1"
+    local bytes = cluster.read_file(path)
+    cluster.write_file(path, bytes:sub(1, 20 * 4096) .. ("\255"):rep(4096) .. bytes:sub(21 * 4096 + 1))
+    alone:start()
+    run("backup", backup, "--addr", address)
+    local code, text = moonclave("backup", "--verify", backup, "--tables", backup .. ".db")
+    assert.equal(70, code, text)
+    assert.matches("already damaged on the node", text)
+    assert.equal(#bytes, uv.fs_stat(backup .. ".db").size)
+    assert.matches("tables of the backup are damaged", select(2, moonclave("restore", backup, "-y", "--addr", address)))
+    run("restore", backup, "--without-rows", "--yes", "--addr", address)
+    assert.equal("2000", alone:http("n1", "GET", "/v1/query/count").body)
+  end)
+
+  cluster.it("are needed by the survivor from which a cluster is recovered", function()
+    local pair <close> = cluster.started { nodes = 2, app = c.app, flags = FLAGS }
+    local data, count = pair.nodes.n1.data, "SELECT count(*) AS n FROM entries"
+    run("repl", pair:address "n1", "-e", "command.add { rows = 7 }")
+    for _, name in ipairs(pair.names) do run("backup", pair.folder .. "/backup", "--addr", pair:address(name)) end
+    pair:kill("n1", "n2")
+    assert(os.remove(data .. "/tables.db"))
+    local code, text = moonclave("repair", "recover", data, "--yes")
+    assert.equal(70, code, text)
+    assert.matches("tables.db: it is missing. Replace", text)
+    for _, name in ipairs { "/tables.db", "/tables.db-wal" } do
+      assert(os.rename(pair.nodes.n2.data .. name, data .. name))
+    end
+    local copy = run("repair", "recover", data, "--yes"):match "&& mv (%S+)"
+    assert.equal("7", sqlite(copy .. "/tables.db", count))
+    pair:start "n1"
+    assert.equal('[{"n":7}]\n', run("sql", count, "--json", "--addr", pair:address "n1"))
+  end)
+
   cluster.it("are missed with advice by a node that nobody can send them", function()
     local alone <close> = cluster.new { nodes = 1, flags = FLAGS }
     alone.app = c.app
@@ -218,24 +256,6 @@ describe("the SQL tables of a cluster", function()
     assert.matches("and restore a backup", alone:log "n1")
   end)
 
-  cluster.it("are written while another program reads, and their WAL is used again afterwards #extra", function()
-    local held, wal = c.folder .. "/held", file "n1" .. "-wal"
-    local reader = cluster.process("sqlite3", { "-readonly", file "n1", "BEGIN", "SELECT count(*) FROM entries",
-      (".shell touch %s; while test -e %s; do sleep 0.1; done"):format(held, held) }, { log = held .. ".log" })
-    cluster.eventually("the read", function() return uv.fs_stat(held) end)
-    for _ = 1, 50 do add("n1", 5000) end
-    expect_all_rows()
-    local code, text = moonclave("backup", held .. ".backup", "--addr", c:address "n1", "--timeout", "5")
-    assert.matches("the SQL tables are in use", text, code)
-    local size = uv.fs_stat(wal).size
-    os.remove(held)
-    cluster.wait(reader)
-    run("backup", held .. ".backup", "--addr", c:address "n1")
-    for _ = 1, 10 do add("n1", 5000) end
-    expect_all_rows()
-    assert.is_true(size > 32 << 20 and uv.fs_stat(wal).size <= size, size)
-  end)
-
   cluster.it("keep a node from starting anew beside them", function()
     c:stop "n4"
     local folder = cluster.folder()
@@ -247,6 +267,34 @@ describe("the SQL tables of a cluster", function()
 end)
 
 describe("the file of the SQL tables #extra", function()
+  cluster.it("is written while another program reads, and its WAL is used again afterwards", function()
+    local c <close> = cluster.new { nodes = 1, flags = FLAGS }
+    local held, file = c.folder .. "/held", c.nodes.n1.data .. "/tables.db"
+    local function post(path, body) return c:http("n1", "POST", path .. "?timeout=60", body).body end
+    local function write(megabytes) -- returns when the file has the rows
+      local count
+      for _ = 1, megabytes do count = post("/v1/command/add", '{"rows":10}') end
+      assert.equal(('[{"n":%s}]'):format(count), post("/v1/sql", '{"sql":"SELECT count(*) AS n FROM entries"}'))
+      assert.equal(count, sqlite(file, "SELECT count(*) FROM entries"))
+    end
+    local function backup(...) return moonclave("backup", held .. ".backup", "--addr", c:address "n1", ...) end
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, (FSM:gsub("state.count %% 300", "100000")))
+    c:start()
+    write(1) -- A node is ready before its file has the table.
+    local reader = cluster.process("sqlite3", { "-readonly", file, "BEGIN", "SELECT count(*) FROM entries",
+      (".shell touch %s; while test -e %s; do sleep 0.1; done"):format(held, held) }, { log = held .. ".log" })
+    cluster.eventually("the read", function() return uv.fs_stat(held), cluster.read_file(reader.log) end)
+    write(45)
+    assert.matches("the SQL tables are in use", select(2, backup("--timeout", "5")))
+    local size = uv.fs_stat(file .. "-wal").size
+    os.remove(held)
+    cluster.wait(reader)
+    assert.equal(0, backup())
+    write(9)
+    assert.is_true(size > 32 << 20 and uv.fs_stat(file .. "-wal").size <= size, size)
+  end)
+
   cluster.it("is synced in steps, so that no sync holds up the log", function()
     local c <close> = cluster.new { nodes = 1, wrap = function(c, _, program, arguments)
       return "/usr/bin/strace", { "-D", "-f", "-ttt", "-xx", "-s", "0", "-y", "-e", "signal=none", "-e",
