@@ -163,6 +163,21 @@ describe("a cluster's state", function()
     assert.matches("write the path as in Lua", complaint(2, run("export", "--table=my-table")))
   end)
 
+  it("gets back one inner table that the export has within the line of an outer one", function()
+    eval "odd{}"
+    local wanted = export "--table=odd.keys[7]"
+    must(import '{"path":["odd","keys"],"value":{"$pairs":[[7,["changed"]],[8,"kept"]]}}')
+    assert.equal("replaces: state.odd.keys[7], which has 1 key\n", complaint(0, import(ODD, "--table=odd.keys[7]")))
+    assert.equal(wanted, export "--table=odd.keys[7]")
+    assert.equal("kept\nnil", eval "state.odd.keys[8], state.odd.keys[-1]")
+    assert.matches("has no lines to import", complaint(1, import(ODD, "--table=odd.keys[8]")))
+  end)
+
+  it("is not replaced without a word if an import has many tables", function()
+    local lines = ("abcdefghij"):gsub(".", '{"path":["%0"],"value":1}\n') .. '{"path":["items"],"value":{}}'
+    assert.equal("may replace: 1 more at the top of the state\n", complaint(0, import(lines)))
+  end)
+
   it("is exported as of one moment while commands go on", function()
     eval "fill{ count = 9000 }"
     local pipe = assert(io.popen(("'%s' export --addr=%s --secret-file='%s' 2>/dev/null"):format(shell.program,

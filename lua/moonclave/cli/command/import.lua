@@ -42,7 +42,7 @@ end
 -- Adds the next line to the plan. Raises a text that says what is wrong with the line.
 local function add_line(plan, text)
   if not text:find "%S" then return end
-  local line, writes, count = reader.read(text)
+  local line, writes, count = reader.read(text, plan.keys)
   if not writes then
     if line.export and plan.is_open then error("an export begins before the previous one has ended", 0) end
     plan.is_open = line.export ~= nil
@@ -57,8 +57,8 @@ local function add_line(plan, text)
       #writes + COMMAND_BYTES, plan.bytes_max), 0)
   end
   local begins_table = plan.lines == 0 and type(line.value) == "table" and next(line.value) == nil
-  if (begins_table or #path <= 1 and line.value ~= nil) and #plan.tables < TABLES_SHOWN then
-    table.insert(plan.tables, path)
+  if begins_table or (#path == 1 or #path == #plan.keys) and line.value ~= nil then
+    if #plan.tables < TABLES_SHOWN then table.insert(plan.tables, path) else plan.not_shown = plan.not_shown + 1 end
   end
   if expires and expires <= plan.now_ms then
     plan.expired, plan.first_expired = plan.expired + 1, plan.first_expired or plan.number
@@ -100,6 +100,7 @@ local function print_what_is_replaced(plan, cluster)
         page.count, page.count == 1 and "" or "s"))
     end
   end
+  if plan.not_shown > 0 then cluster:print(("may replace: %d more at the top of the state"):format(plan.not_shown)) end
   if plan.expired == 0 then return end
   cluster:print(("deletes: %d key%s whose expiry has passed, first in line %d. Expiries are in milliseconds since 1970")
     :format(plan.expired, plan.expired == 1 and "" or "s", plan.first_expired))
@@ -203,7 +204,7 @@ This needs the role `admin`.
     local spool <close> = spooled(io.tmpfile())
     local name = options[1] == "-" and "stdin" or options[1]
     local plan = { spool = spool, keys = options.keys, from = options.from, number = 1, lines = 0, bytes = 0,
-      batch = {}, batch_bytes = 0, tables = {}, expired = 0, now_ms = os.time() * 1000,
+      batch = {}, batch_bytes = 0, tables = {}, not_shown = 0, expired = 0, now_ms = os.time() * 1000,
       sql_tables = (cluster:call "app".sql or {}).tables or {},
       bytes_max = cluster:call "config".settings.entry_bytes_max.value }
     read_file(plan, cluster, options[1])

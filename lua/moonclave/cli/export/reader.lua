@@ -46,6 +46,22 @@ local function untagged(value, path, undecided)
   return value
 end
 
+-- A small table is exported within the line of an outer one. If the line's value contains the value at `keys`, returns
+-- a line for that value alone.
+local function inner_line(line, keys)
+  local path, value = line.path, line.value
+  for i, key in ipairs(keys) do
+    if i > #path then
+      if type(value) ~= "table" then return nil end
+      if next(value) == "$pairs" and next(value, "$pairs") == nil then value = from_pairs(value["$pairs"]) end
+      value = value[key]
+    elseif path[i] ~= key then
+      return nil
+    end
+  end
+  return value ~= nil and { path = { table.unpack(keys) }, value = value }
+end
+
 -- The error of a value that the state cannot hold names no place in this file.
 local function pack(line)
   local fine, bytes = pcall(channel.pack, line)
@@ -112,8 +128,9 @@ function M.check_columns(line, tables)
 end
 
 -- Returns the line as a table. If it has a `path` or a `row`, also returns its writes as msgpack, and their number.
--- Otherwise it is the first or the last line of an export. Raises a text that says what is wrong.
-function M.read(text)
+-- Otherwise it is the first or the last line of an export. Raises a text that says what is wrong. `keys` is the path of
+-- the table that is wanted.
+function M.read(text, keys)
   local bytes, line, why = archive.from_json(text)
   if not bytes then refuse("this is not JSON: %s", (why:gsub("^line 1 ", ""))) end
   if type(line) ~= "table" or line[1] ~= nil then refuse 'a line must be an object: {"path": [...], "value": ...}' end
@@ -123,7 +140,9 @@ function M.read(text)
     return line, bytes, 1
   end
   check(line)
-  if not (text:find("$", 1, true) or text:find("\\u0024", 1, true)) then return line, bytes, 1 end
+  local inner = #line.path < #keys and inner_line(line, keys)
+  if not (inner or text:find("$", 1, true) or text:find("\\u0024", 1, true)) then return line, bytes, 1 end
+  line = inner or line
   local undecided, expires = {}, line.expires
   line.value, line.expires = untagged(line.value, line.path, undecided), nil
   local writes = { line.value ~= nil and pack(line) or nil }
