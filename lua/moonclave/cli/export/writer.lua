@@ -2,7 +2,7 @@
 -- the last is the state. Only a window of it is in memory.
 local to_json = require "moonclave.archive".to_json
 local fail = require "moonclave.cli.cluster".fail
-local printer = require "moonclave.cli.printer"
+local pack = require "moonclave.channel".pack
 
 local byte, concat, find, sub, unpack = string.byte, table.concat, string.find, string.sub, string.unpack
 
@@ -53,10 +53,16 @@ end
 -- ---- JSON ----
 
 -- Might the JSON of a node (src/protocol/http/json.h) be inexact? It writes integer keys as text, an undecided table as
--- {}, and a map with the key $bytes as if it were bytes. Parsers refuse NUL in a key.
+-- {}, and a map with the key $bytes as if it were bytes. Parsers refuse NUL in a key. Integer keys come first in a map.
+-- A search for a pattern would take longer than the conversion, so only plain text is searched for.
 local function may_be_inexact(text)
-  return find(text, '"$', 1, true) or find(text, "{}", 1, true) or find(text, "\\u0000", 1, true) or
-    find(text, '"%-?%d+":')
+  local at = find(text, "{", 1, true)
+  if not at then return false end
+  repeat
+    if find(text, '^{"?[-%d}]', at) then return true end
+    at = find(text, "{", at + 1, true)
+  until not at
+  return find(text, '"$', 1, true) or find(text, "\\u0000", 1, true)
 end
 
 -- Returns the value at `at` as exact JSON, and the position after it. Returns nil if it has more than so many levels.
@@ -127,7 +133,14 @@ function writer:scalar()
 end
 
 -- Returns key number `i` of a table as JSON.
-function writer:key(kind, i) return kind == "array" and tostring(i) or self:scalar() end
+function writer:key(kind, i)
+  if kind == "array" then return tostring(i) end
+  self:need(HEAD_BYTES)
+  local text, after = to_json(self.bytes, self.at, math.maxinteger)
+  if not text then return self:scalar() end -- the key has not arrived completely
+  self.at = after
+  return text
+end
 
 function writer:flush()
   self.write(concat(self.lines))
@@ -221,7 +234,7 @@ end
 function M.new(keys, write)
   local self = setmetatable({ bytes = "", at = 1, wanted = {}, lines = {}, write = write,
     counts = { value = 0, expires = 0, timers = 0 } }, writer)
-  for i, key in ipairs(keys) do self.wanted[i] = printer.json(key) end
+  for i, key in ipairs(keys) do self.wanted[i] = to_json(pack(key), 1, math.maxinteger) end
   local thread = coroutine.create(writer.run)
   local function feed(piece)
     if coroutine.status(thread) == "dead" then return end
