@@ -163,6 +163,14 @@ describe("a cluster's state", function()
     assert.matches("write the path as in Lua", complaint(2, run("export", "--table=my-table")))
   end)
 
+  it("is exported under any key, and with integer keys at any depth", function()
+    local lines = '{"path":["\\b\127"],"value":{}}\n'
+      .. '{"path":["\\b\127","a"],"value":[{"b":"{"},{"c":{"$pairs":[[-2,1],["d",1]]}}]}\n'
+      .. ('{"path":["\\b\127","%s"],"value":1}\n{"end":true}\n'):format(("k"):rep(1000))
+    must(import(lines))
+    assert.equal(lines, export [=[--table=["\b\127"]]=])
+  end)
+
   it("gets back one inner table that the export has within the line of an outer one", function()
     eval "odd{}"
     local wanted = export "--table=odd.keys[7]"
@@ -292,6 +300,16 @@ describe("a cluster's state", function()
     end
     assert.matches("state.items cannot be written here", complaint(1, repl "state.items.a = 1"))
     assert.matches("state.list no longer exists", complaint(1, repl("list = state.list", "wipe{}", "#list")))
+  end)
+
+  it("keeps its nulls at the prompt, here and on the node", function()
+    must(import '{"path":["items"],"value":{"a":null,"b":{"c":null,"d":[1,null]}}}')
+    local wanted = '{"a":null,"b":{"c":null,"d":[1,null]}}'
+    assert.equal(wanted .. "\ntrue", eval "json(state.items), state.items.a == null")
+    local shown = "{ a = null, b = { c = null, d = { 1, null } } }"
+    assert.equal(shown, eval "state.items")
+    assert.equal("nil\n" .. shown .. "\n",
+      shell.must("'%s' repl '%s' -e 'nil, state.items'", shell.program, c.nodes.n1.data))
   end)
 
   it("is not confused with a mistyped name, here or on the node", function()

@@ -122,7 +122,10 @@ function connection:forget(request)
   self.count = self.count - 1
 end
 
--- Removes nulls: in a node's own answers they stand for unknown values. An app's answers keep theirs.
+-- The answers of the methods that begin with these words have the app's data, so they keep their nulls.
+local KEEPS_NULLS = { command = true, query = true, state = true, console = true }
+
+-- Removes nulls: in a node's own answers they stand for unknown values.
 local function without_nulls(value)
   for key, inner in pairs(type(value) == "table" and value or {}) do
     if inner == channel.null then value[key] = nil else without_nulls(inner) end
@@ -139,7 +142,7 @@ local function deliver_answers(self)
   while id do
     local request = self.pending[id]
     if request then
-      if not request.method:find "^command/" and not request.method:find "^query/" then without_nulls(result) end
+      if not KEEPS_NULLS[request.method:match "^%l*"] then without_nulls(result) end
       self.pending[id] = nil
       self.count = self.count - 1
       if is_from_another_cluster(err) then
