@@ -199,13 +199,20 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
         if name == "doubt" then answers.doubt = response(401, '{"error":{"code":"unauthorized"}}') end
       end)
       assert.equal("timeout k1\nfast\ntimeout unauthorized\nunavailable\n", hosts.run(host, connected { node.url } .. [[
-        local _, err = client:propose("slow", nil, { timeout = 0.3, key = "k1" })
+        -- On a busy machine, a short time may end while the client connects, or before a prompt answer arrives.
+        local function failure(name, seconds, code)
+          local _, err = client:propose(name, nil, { timeout = seconds, key = "k1" })
+          local was_cut_short = err.code ~= code and err.message:lower():find ": timeout"
+          return was_cut_short and seconds < 4 and failure(name, seconds * 2, code) or err
+        end
+        local err = failure("slow", 0.3, "timeout")
         say(err.code, err.key)
         say(client:propose "fast")
+        for _ = 1, 8 do assert(client:propose "fast") end
         say(select(2, client:propose "doubt").code, select(2, client:propose "doubt").code)
-        say(select(2, client:propose("busy", nil, { timeout = 1 })).code)
+        say(failure("busy", 1, "unavailable").code)
       ]]))
-      assert.is_true(#node.requests > #node.connections + 3, "connections are used again")
+      assert.is_true(#node.requests > #node.connections + 8, "connections are used again")
     end)
   end)
 
