@@ -312,6 +312,13 @@ describe("a cluster's state", function()
       shell.must("'%s' repl '%s' -e 'nil, state.items'", shell.program, c.nodes.n1.data))
   end)
 
+  it("is tried by a deploy with the nulls that its commands had", function()
+    eval "echo{ inner = { a = null } }"
+    shell.write(path "next.lua", (APP:gsub("return c end", "assert(not (c.inner and c.inner.a), 'has a null') end")))
+    local _, printed, text = run("deploy", path "next.lua", "--dry-run")
+    assert.matches("has a null", printed .. text)
+  end)
+
   it("is not confused with a mistyped name, here or on the node", function()
     assert.matches("there is no name stat: did you mean state%?", complaint(1, repl "stat.items"))
     assert.matches("there is no name stauts: did you mean status%?", complaint(1, repl "stauts"))

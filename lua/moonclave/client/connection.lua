@@ -123,7 +123,7 @@ function connection:forget(request)
 end
 
 -- The answers of the methods that begin with these words have the app's data, so they keep their nulls.
-local KEEPS_NULLS = { command = true, query = true, state = true, console = true }
+local KEEPS_NULLS = { command = true, query = true, state = true, console = true, log = true }
 
 -- Removes nulls: in a node's own answers they stand for unknown values.
 local function without_nulls(value)

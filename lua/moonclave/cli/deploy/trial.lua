@@ -75,7 +75,8 @@ local function apply_each(machine, log, last, note)
     if name == fsm.BATCH and type(arguments) == "table" then
       for at = 2, #arguments do
         local call = arguments[at]
-        if type(call) == "table" and call[1] and apply(entry, name, { arguments[1], call }, call) then return end
+        local has_name = type(call) == "table" and call[1] and call[1] ~= channel.null
+        if has_name and apply(entry, name, { arguments[1], call }, call) then return end
       end
     elseif not command["$import"] and apply(entry, name, arguments, nil, command[3]) then
       return
