@@ -101,6 +101,12 @@ describe("a workflow", function()
     assert.same({ deep, { "\0\xff" } }, { app:get "w".input, app:get "w".result })
   end)
 
+  it("that raises the error of a cancelled workflow has failed", function()
+    local app = main 'if input then error(input) end flow:wait "go"'
+    app:start "child"
+    assert.equal("failed", app:start("parent", app:must("flows.cancel", { id = "child" }).error).status)
+  end)
+
   it("names the command that has refused", function()
     assert.same({ code = "taken", message = "the command `note` has refused with `taken`" },
       main 'flow:command("note", { refuse = "taken" })':start "w".error)
@@ -167,6 +173,15 @@ describe("signals", function()
     assert.equal("ended", app:refusal("flows.signal", signal))
   end)
 
+  it("that have piled up do not share the budget of one wake-up", function()
+    local app = main('flow:wait "go" for i = 1, 40 do assert(flow:wait "n" == i) end', "{ instructions_max = 100000 }")
+    app:start "w"
+    for i = 1, 40 do app:signal("w", "n", i) end
+    app:signal("w", "go")
+    for _ = 1, 10 do app:pass(1) end
+    assert.equal("done", app:get "w".status)
+  end)
+
   it("are limited, except for the one that is awaited", function()
     local app = main [[return flow:wait "go"]]
     app:start "w"
@@ -194,6 +209,32 @@ describe("branches", function()
     for _, i in ipairs { 3, 1, 2 } do app:answer(app:take("step" .. i)[1], { result = i }) end
     for i, call in ipairs(app:take "more") do app:answer(call, { result = 10 * i }) end
     assert.same({ 21, 32, 13 }, app:get "w".result)
+  end)
+
+  it("of flow:all take hundreds of results in one command", function()
+    for _, careful in ipairs { false, true } do
+      local app, answers = main [[
+        local branches = {}
+        for i = 1, 600 do branches[i] = function() return flow:call("x", i) end end
+        return flow:all(branches)[600].n]], {}
+      app:start "w"
+      for i, call in ipairs(app:must("flows.work", { actions = { "x" }, take = 600 }).calls) do
+        answers[i] = { key = call.key, attempt = 1, result = { n = call.input } }
+      end
+      app:must("flows.work", { answers = answers, careful = careful })
+      app:pass()
+      assert.equal(600, app:get "w".result)
+    end
+  end)
+
+  it("of flow:first see the results of one command in their order", function()
+    local app = main [[
+      local function call() return flow:call "x" end
+      return flow:all { function() return flow:first { call, call } end }]]
+    app:start "w"
+    local calls = app:take "x"
+    app:must("flows.work", { answers = { { key = calls[2].key, attempt = 1 }, { key = calls[1].key, attempt = 1 } } })
+    assert.same({ 2 }, app:get "w".result)
   end)
 
   it("of flow:all are called off if one fails, after the calls that have begun", function()
@@ -370,6 +411,12 @@ describe("flows.result", function()
 end)
 
 describe("flows.list", function()
+  it("ends a page before large inputs spend the budget of the query", function()
+    local app = main 'flow:wait "go"'
+    for i = 11, 20 do app:start("w" .. i, ("x"):rep(250000)) end
+    assert.equal("w19", app:query "flows.list".after)
+  end)
+
   it("has pages, and the lines at which workflows wait", function()
     local app = main [[if input then return end
       return flow:all {

@@ -25,9 +25,9 @@ end
 
 local reply = runs.show_outcome
 
--- A parked workflow keeps its events for later.
-local function notify(world, run, event, wake)
-  runs.post(world.state, run.id, event)
+-- Tells a workflow that it has new events. A parked workflow keeps them for later.
+local function notify(world, id, wake)
+  local run = runs.find(world.state, id)
   return run.status == "parked" and run or wake(world, run)
 end
 
@@ -50,10 +50,7 @@ end
 -- A signal for which the workflow waits is read at once, so it needs no room.
 local function has_room(world, run, name)
   if count(world.state.events, { prefix = key(run.id) }) < SIGNALS_MAX then return true end
-  for _, step in ipairs(run.status == "running" and not run.guard and journal.decode(run.steps) or {}) do
-    if step.kind == "wait" and step.name == name and journal.is_pending(step) then return true end
-  end
-  return false
+  return run.status == "running" and not run.guard and journal.waiting_for(journal.decode(run.steps), { signal = name })
 end
 
 function clients.signal(world, command)
@@ -62,8 +59,8 @@ function clients.signal(world, command)
   if not has_room(world, run, command.name) then
     refuse("overloaded", "the workflow %s has %d unread signals: send this one later", run.id, SIGNALS_MAX)
   end
-  local event = { signal = command.name, result = encode(command.value, "the value") or "true" }
-  return reply(notify(world, run, event, runs.wake))
+  runs.post(world.state, run.id, { signal = command.name, result = encode(command.value, "the value") or "true" })
+  return reply(notify(world, run.id, runs.wake))
 end
 
 function clients.cancel(world, command)
@@ -101,29 +98,29 @@ end
 
 -- ---- for workers ----
 
--- If a wake-up spends the budget of `work`, the whole batch of answers is lost. So the workflows of later attempts are
--- woken in their own transactions: the one at fault is then parked, and the others go on.
-local function finish(world, call_key, outcome, is_careful)
-  local call = world.state.calls[call_key]
-  local id, wake = call.id, (is_careful or call.attempt > 1) and runs.wake_later or runs.wake
+-- Ends the attempt of a call. Returns the id of its workflow if that has a new event.
+local function finish(world, call_key, outcome)
+  local id = world.state.calls[call_key].id
   local event = calls.finish(world, call_key, outcome)
-  if event then notify(world, runs.find(world.state, id), event, wake) end
+  if event then runs.post(world.state, id, event) end
+  return event and id
 end
 
--- Returns the code and the message of an error if the answer is rejected.
+-- Returns the result of `finish`, and the code and the message of an error if the answer is rejected.
 local function accept(world, answer, command)
   local call, given = world.state.calls[answer.key], 0
   if not call or call.dropped and answer.renew then
-    return "call_ended", "the call was answered before, or its workflow no longer waits for it"
+    return nil, "call_ended", "the call was answered before, or its workflow no longer waits for it"
   end
   if not call.leased or call.attempt ~= answer.attempt then
-    return "lease_ended", "the attempt was answered before, or its lease has ended: the call goes on with the same key"
+    return nil, "lease_ended",
+      "the attempt was answered before, or its lease has ended: the call goes on with the same key"
   end
   for _, field in ipairs { "result", "error", "failure", "renew" } do
     if answer[field] and answer[field] ~= null then given = given + 1 end
   end
   if given > 1 or answer.error and not values.is_refusal(answer.error) then
-    return "bad_request", "an answer has at most one of result, error (with a code), failure and renew"
+    return nil, "bad_request", "an answer has at most one of result, error (with a code), failure and renew"
   end
   if answer.renew then
     calls.lease(world, answer.key, command.lease_ms)
@@ -132,16 +129,20 @@ local function accept(world, answer, command)
   local field = answer.error and "error" or "result"
   local text, wrong, code = values.encode(answer[field])
   wrong = wrong and ("the %s %s"):format(field, wrong)
-  finish(world, answer.key, { [field] = text, failure = wrong or answer.failure }, command.careful)
-  return code, wrong
+  return finish(world, answer.key, { [field] = text, failure = wrong or answer.failure }), code, wrong
 end
 
+-- If a wake-up spends the budget of this command, all its answers are lost. So the workflows of later attempts are
+-- woken in their own transactions: the one at fault is then parked, and the others go on.
 function clients.work(world, command)
-  local rejected = {}
+  local rejected, ids, wakes = {}, {}, {}
   for _, answer in ipairs(command.answers or {}) do
-    local code, message = accept(world, answer, command)
+    local id, code, message = accept(world, answer, command)
     if code then rejected[#rejected + 1] = { key = answer.key, code = code, message = message } end
+    if id and not wakes[id] then ids[#ids + 1], wakes[id] = id, runs.wake end
+    if id and (command.careful or answer.attempt > 1) then wakes[id] = runs.wake_later end
   end
+  for _, id in ipairs(ids) do notify(world, id, wakes[id]) end
   local taken, more = calls.take(world, command.actions or {}, command.take, command.lease_ms)
   return { calls = taken, more = more, rejected = rejected }
 end
@@ -171,11 +172,13 @@ function timers.unpark(world, page)
 end
 
 function timers.end_wait(world, step)
-  notify(world, runs.find(world.state, step[1]), { place = step[2] }, runs.wake_later)
+  runs.post(world.state, step[1], { place = step[2] })
+  notify(world, step[1], runs.wake_later)
 end
 
 function timers.end_lease(world, call_key)
-  finish(world, call_key, { failure = "no worker answered within the lease" }, true)
+  local id = finish(world, call_key, { failure = "no worker answered within the lease" })
+  if id then notify(world, id, runs.wake_later) end
 end
 
 timers.end_pause = calls.end_pause

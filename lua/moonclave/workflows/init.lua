@@ -37,7 +37,7 @@ end
 return function(name, given)
   local define, versions, checked = {}, {}, options.of_module(name, given or {})
 
-  -- The other files get what a command needs as one table: `world`. `replayed` counts bytes of journals.
+  -- The other files get what a command needs as one table: `world`. `replayed` adds up runs.size.
   local function world(state, ctx)
     return { state = state, ctx = ctx, options = checked, define = define, versions = versions, replayed = 0 }
   end

@@ -58,6 +58,29 @@ function M.is_pending(step)
   return step.kind == "call" or step.kind == "wait" or step.kind == "sleep" or step.calling or false
 end
 
+---Returns the first step that waits for an event (runs.lua), or nil.
+function M.waiting_for(steps, event)
+  local place, signal = event.place, event.signal
+  for i = 1, #steps do
+    local step = steps[i]
+    if (step.place == place or step.kind == "wait" and step.name == signal) and M.is_pending(step) then return step end
+  end
+end
+
+---Ends a step with the outcome that an event has.
+function M.finish(step, event) step.done, step.result, step.error, step.timer = true, event.result, event.error, nil end
+
+---Does the workflow wait within a flow:all, and within no flow:first?
+function M.is_gathering(steps)
+  local found = false
+  for i = 1, #steps do
+    local kind = not steps[i].done and steps[i].kind
+    if kind == "first" then return false end
+    found = found or kind == "all"
+  end
+  return found
+end
+
 ---Returns a step in words, such as `call "charge"`.
 function M.title(step) return step.name and ('%s "%s"'):format(step.kind, step.name) or step.kind end
 

@@ -7,7 +7,7 @@ local values = require "moonclave.workflows.values"
 
 local queries = {}
 
-local PAGE_BYTES = 8 << 20 -- a page ends after journals of this size
+local PAGE_BYTES = 2 << 20 -- a page ends after replays of this size
 
 -- Returns the steps for which a workflow waits, and its unread signals. A step whose event has come is marked as done
 -- in `steps`, even if the workflow is parked. The lines come from a dry pass, so they are right after a deploy.
@@ -16,7 +16,8 @@ local function waits_of(world, run, steps)
   if run.ended then return waits, signals end
   local lines = steps[1] and not run.error and replay.run(world, run, steps, "lines").lines or {}
   for _, event in runs.events(world.state, run.id) do
-    if not runs.end_step(steps, event) and event.signal then signals[#signals + 1] = event end
+    local step = journal.waiting_for(steps, event)
+    if step then journal.finish(step, event) elseif event.signal then signals[#signals + 1] = event end
   end
   for _, step in ipairs(steps) do
     if journal.is_pending(step) then
@@ -59,7 +60,7 @@ function queries.list(world, query)
     if #page == query.limit or bytes > PAGE_BYTES then return { workflows = page, after = page[#page].id } end
     local shown = runs.show(run)
     shown.waits = waits_of(world, run, run.ended and {} or journal.decode(run.steps))
-    page[#page + 1], bytes = shown, bytes + #(run.steps or "")
+    page[#page + 1], bytes = shown, bytes + (run.ended and 0 or runs.size(run))
   end
   return { workflows = page }
 end

@@ -4,8 +4,9 @@
 --   state.busy                      set during a wake-up, whose steps may call the module's commands
 --   state.events[key(id, number)]   what it has not seen yet: { place, result, error } or { signal, result }
 --
--- A workflow sees one event in each pass, in the order of their arrival. So it decides alike, whether it gets them at
--- once or after it was parked. A wake-up is one savepoint: after a bug, the journal and the events are as before.
+-- A wake-up gives a workflow its oldest event, and runs one pass. So the workflow decides alike, and a wake-up costs
+-- the same, however many events have piled up. A wake-up is one savepoint: after a bug, the journal and the events are
+-- as before.
 local calls = require "moonclave.workflows.calls"
 local failures = require "moonclave.failures"
 local journal = require "moonclave.workflows.journal"
@@ -17,7 +18,7 @@ local M = {}
 M.STATUSES = { "running", "undoing", "parked", "done", "failed", "cancelled" }
 
 local JOURNAL_BYTES_MAX = 4 << 20
-local INLINE_BYTES = 8 << 20 -- after replays of journals of this size, a command leaves further wake-ups to timers
+local INLINE_BYTES = 2 << 20 -- after replays of this size (M.size), a command leaves further wake-ups to timers
 -- The line at which a budget runs out may differ between releases of Lua, so the state must not have it.
 local ENDLESS = "it has an endless loop or recursion, or needs a higher instructions_max: the node's log names the line"
 local CANCELLED = values.encode { code = "cancelled", message = "the workflow was cancelled" }
@@ -36,6 +37,9 @@ function M.get(state, id)
   return M.find(state, id) or error { code = "not_found",
     message = ("there is no workflow %s: it has not started, or has ended more than keep_ms ago"):format(id) }
 end
+
+---Returns the bytes that a replay of the workflow reads.
+function M.size(run) return #(run.steps or "") + #(run.input or "") end
 
 -- Gives a workflow another status. Returns its new record.
 local function move(state, run, status)
@@ -68,30 +72,29 @@ function M.post(state, id, event)
   state.events[key(id, state.tickets)] = event
 end
 
----Ends the step that waits for an event, in the list `steps` only. Returns that step, or nil if there is none.
-function M.end_step(steps, event)
-  local place, signal = event.place, event.signal
-  for i = 1, #steps do
-    local step = steps[i]
-    if (step.place == place or step.kind == "wait" and step.name == signal) and journal.is_pending(step) then
-      step.done, step.result, step.error = true, event.result, event.error
-      return step
-    end
+-- Returns the oldest event for which a step waits, that step, and the event's key. A signal stays until its wait, but
+-- the event of a dropped step is deleted.
+local function next_event(state, id, steps)
+  for position, event in M.events(state, id) do
+    local step = journal.waiting_for(steps, event)
+    if step then return event, step, position end
+    if event.place then state.events[position] = nil end
   end
 end
 
--- Ends a step by the oldest event that has one. Returns whether there was such an event. A signal stays until its wait.
-local function apply_event(world, run, steps)
-  for position, event in M.events(world.state, run.id) do
-    local step = M.end_step(steps, event)
-    if step or event.place then world.state.events[position] = nil end
-    if step then
-      world.ctx.cancel(step.timer)
-      step.timer = nil
-      return true
-    end
+-- Ends a step by the oldest event. Results of calls that follow each other count as one event, unless a flow:first
+-- depends on their order. Otherwise a flow:all would be replayed once for each of its calls.
+local function apply_event(world, id, steps)
+  local event, step, position = next_event(world.state, id, steps)
+  local merges = event and step.kind == "call" and not event.error and journal.is_gathering(steps)
+  while event do
+    if step.timer then world.ctx.cancel(step.timer) end
+    journal.finish(step, event)
+    world.state.events[position] = nil
+    if not merges then return end
+    event, step, position = next_event(world.state, id, steps)
+    if event and (step.kind ~= "call" or event.error) then return end
   end
-  return false
 end
 
 -- ---- beginnings and ends ----
@@ -167,7 +170,7 @@ end
 -- Runs the undos, newest first, until one waits for a worker. If one fails, those before it stay done.
 local function undo(world, run, steps)
   run = move(world.state, run, "undoing")
-  apply_event(world, run, steps)
+  apply_event(world, run.id, steps)
   for i = #steps, 1, -1 do
     local step = steps[i]
     if step.kind == "undo" and not step.dropped then
@@ -188,19 +191,15 @@ local function undo(world, run, steps)
       end
     end
   end
-  return finish(world, run, steps, run.error == CANCELLED and "cancelled" or "failed")
+  return finish(world, run, steps, run.cancel and run.error == CANCELLED and "cancelled" or "failed")
 end
 
--- Runs passes until the workflow ends, or has seen its events. Returns the last pass, or raises its bug.
-local function replay_events(world, run, steps)
-  local pass
-  apply_event(world, run, steps)
-  repeat
-    pass = replay.run(world, run, steps)
-    world.replayed = world.replayed + #(run.steps or "")
-    if pass.bug then error(pass.bug) end
-  until pass.ended or pass.restart or not apply_event(world, run, steps)
-  return pass
+-- Returns the pass that has seen the next event, or raises its bug.
+local function replay_event(world, run, steps)
+  if steps[1] then apply_event(world, run.id, steps) end
+  world.replayed = world.replayed + M.size(run)
+  local pass = replay.run(world, run, steps)
+  return pass.bug and error(pass.bug) or pass
 end
 
 local function advance(world, run)
@@ -208,7 +207,7 @@ local function advance(world, run)
   if run.error then return undo(world, run, steps) end
   run = move(world.state, run, "running")
   local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")
-  local pass = goes_on and replay_events(world, run, steps) or {}
+  local pass = goes_on and replay_event(world, run, steps) or {}
   if pass.restart and not run.cancel then return M.wake_later(world, M.begin_again(world, run, pass.restart.input)) end
   if pass.ended and not pass.error then
     run.result = pass.result
@@ -219,12 +218,12 @@ local function advance(world, run)
     return undo(world, run, steps)
   end
   M.save(run, steps)
-  return run
+  return next_event(world.state, run.id, steps) and M.wake_later(world, run) or run
 end
 
 local function as_bug(err) return type(err) == "table" and err or { message = tostring(err) } end
 
----Lets a workflow go on as far as it can, or parks it. Returns its new record.
+---Lets a workflow go on until it waits again, or parks it. Returns its new record.
 function M.wake_now(world, run)
   local state, id = world.state, run.id
   if run.guard then
