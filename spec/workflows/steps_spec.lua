@@ -93,7 +93,8 @@ describe("a workflow", function()
   it("takes only values that can be read back, and that fit into the replies for workers", function()
     local app, deep = main 'return flow:call("x", input)', {}
     for _ = 2, 20 do deep = { a = deep } end
-    for _, input in ipairs { { { deep } }, { ["a\0"] = 1 }, { ["$bytes"] = "x" } } do
+    for _, input in ipairs { { { deep } }, { ["a\0"] = 1 }, { ["$bytes"] = "x" }, { ["$float"] = "x" },
+      { ["\xff"] = 1 } } do
       assert.equal("bad_request", app:refusal("flows.start", { id = "w", name = "main", input = input }))
     end
     app:start("w", deep)

@@ -11,8 +11,9 @@ local MESSAGE_BYTES_MAX = 1000
 local function encode_nested(value)
   if type(value) ~= "table" then return json.encode(value) end
   local text = json.encode { { { { value } } } }:sub(5, -5)
-  if (text:find("\\u0000", 1, true) or text:find('"$bytes', 1, true)) and not json.decode(text) then
-    error("a key has a zero byte, or is $bytes, which JSON reserves here", 0)
+  local is_doubtful = text:find("\\u0000", 1, true) or text:find('"$', 1, true)
+  if is_doubtful and (text:find '[{,]"%$bytes:[%w+/=]*":' or not json.decode(text)) then
+    error("a key is not UTF-8, has a zero byte, or is $bytes or $float, which JSON reserves here", 0)
   end
   return text
 end
