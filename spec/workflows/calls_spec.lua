@@ -31,6 +31,17 @@ describe("a call", function()
     assert.equal("right", app:get "w".result)
   end)
 
+  it("has the same key when history is repeated from a backup, unless it is of another action", function()
+    local function key_of(action)
+      local app = apps.new 'function flows.define.main(flow) flow:call(flow:wait "action") end'
+      app:start "w"
+      app:signal("w", "action", action)
+      return app:take(action)[1].key
+    end
+    assert.equal(key_of "ship", key_of "ship")
+    assert.not_equal(key_of "ship", key_of "refund")
+  end)
+
   it("pauses twice as long after each failure, and fails after its tries", function()
     local app = caller()
     app:start("w", { tries = 4, retry_ms = 1000 })

@@ -56,10 +56,10 @@ end
 
 -- ---- for workflows ----
 
----Returns the key of a step's call. It depends on nothing that happens after the workflow's start, so it is also the
----same if the call is made again after a backup was restored.
+---Returns the key of a step's call. It is also the same if the call is made again after a backup was restored. The
+---workflow may then take another way, so the place alone does not identify the action.
 function M.key(world, run, step)
-  return sha256.hex(key(world.ctx.name, run.id, run.started, run.round, step.place)):sub(1, 32)
+  return sha256.hex(key(world.ctx.name, run.id, run.started, run.round, step.place, step.name)):sub(1, 32)
 end
 
 ---Queues the call of a step. `input` is JSON text, and `given` has the options of the call.

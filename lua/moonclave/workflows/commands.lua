@@ -91,7 +91,7 @@ function clients.retry(world, command)
   if command.skip then skip_undo(world, run) end
   if run.ended then run = runs.begin_again(world, run, run.input) end
   for _, step in ipairs(journal.decode(run.steps)) do
-    if journal.is_pending(step) then calls.end_pause(world, calls.key(world, run, step)) end
+    if step.kind == "call" or step.calling then calls.end_pause(world, calls.key(world, run, step)) end
   end
   return reply(runs.wake(world, run))
 end
