@@ -1,6 +1,7 @@
 -- The outside work. A call may be repeated, so the payment service gets its key.
 local http = require "moonclave.http"
-local api = { actions = {}, access = { hold = "internal", release = "internal", sell = "internal" } }
+local api = { actions = {} }
+api.access = { hold = "internal", release = "internal", sell = "internal", ["flows.start"] = "internal" }
 local PAY = os.getenv "PAY_URL" or "http://127.0.0.1:8000"
 
 local function post(path, body, call)

@@ -85,10 +85,10 @@ describe("examples/orders", function()
     assert.same({ 60, 70 }, { attempts, cluster:query "totals".left.tea })
   end)
 
-  it("lets no client call the commands of timers and steps", function()
+  it("lets no client call the commands of timers and steps, or start an unchecked order", function()
     local cluster <close> = sim.cluster { app = "examples/orders" }
     for _, name in ipairs { "flows.wake", "flows.guard", "flows.unpark", "flows.end_wait", "flows.end_lease",
-      "flows.end_pause", "flows.end_period", "sell" } do
+      "flows.end_pause", "flows.end_period", "flows.start", "sell" } do
       assert.equal(403, cluster:request { path = "/v1/command/" .. name, json = { "w", "1" } }.status, name)
     end
   end)
