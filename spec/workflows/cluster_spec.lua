@@ -43,6 +43,19 @@ describe("api.actions", function()
   end)
 end)
 
+describe("the lines that readers see", function()
+  it("come from the state machine, and not from the files of api.lua", function()
+    local files = {
+      ["fsm.lua"] = 'require "parts.trip"', ["parts/trip.lua"] = 'flow:wait "go"',
+      ["api.lua"] = 'require "bank"', ["bank.lua"] = 'bank:call("login", "password")',
+    }
+    local function find() return "lua_modules/share/lua/5.4/moonclave/workflows/init.lua" end
+    local about = assert(loadfile "lua/moonclave/api/about.lua")(find, function() return {} end, files)
+    assert.same({ ["parts/trip.lua:1"] = 'flow:wait "go"' },
+      about({ commands = {}, queries = { "flows.list" } }, {}).workflows.lines)
+  end)
+end)
+
 describe("random workflows with unreliable workers", function()
   local function run(first, last)
     for seed = first, last do

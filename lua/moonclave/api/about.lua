@@ -3,6 +3,7 @@
 -- `find(list, name)` returns a function's path, its first and last line, and its parameter; `files` has texts by path.
 local find, object, files = ...
 local FIELDS_MAX, COMMENT_MAX, LINE_MAX = 32, 2048, 200
+local ROCKS = "lua_modules/share/lua/5.4/"
 local split = {} -- the lines of each text, by its size: as a key, the text would be hashed again for each function
 
 local function lines_of(text)
@@ -52,12 +53,24 @@ local function parameters_of(sql)
   return fields
 end
 
--- Returns the lines at which a workflow can wait, by "FILE:LINE". The rest of the source is not given away.
+-- Adds the file of a module to `found`, as a text by its path, and then the files that it requires by a literal name.
+local function add_required(name, found)
+  for _, form in ipairs { "%s.lua", "%s/init.lua", ROCKS .. "%s.lua", ROCKS .. "%s/init.lua" } do
+    local path = form:format((name:gsub("%.", "/")))
+    if files[path] and not found[path] and not path:find "/moonclave/" then
+      found[path] = files[path]
+      for other in files[path]:gmatch "require[%s(]*[\"']([%w_./-]+)" do add_required(other, found) end
+    end
+  end
+  return found
+end
+
+-- Returns the lines at which a workflow can wait, by "FILE:LINE". The rest of the source is not given away, and neither
+-- is any line of a file that only api.lua uses.
 local function waiting_lines()
   local WAITS, found = { call = true, sleep = true, wait = true }, object()
-  for path, text in pairs(files) do
-    local is_own = path:find "%.lua$" and path ~= "api.lua" and not path:find "/moonclave/"
-    for number, line in ipairs(is_own and lines_of(text) or {}) do
+  for path, text in pairs(add_required("fsm", {})) do
+    for number, line in ipairs(lines_of(text)) do
       for method in line:gmatch ":([%w_]+)" do
         if WAITS[method] and utf8.len(line) then
           local code = line:match "%S.*":match ".*%S"
