@@ -18,40 +18,44 @@ local BATCH_BYTES = 1 << 20 -- a worker gets no further call after inputs of thi
 
 -- ---- lanes ----
 
-local function next_ticket(state)
-  state.tickets = state.tickets + 1
-  return state.tickets
+---Returns a number that is higher than all before it.
+function M.next_ticket(state)
+  local ticket = state.tickets + 1
+  state.tickets = ticket
+  return ticket
 end
 
 ---Lists a lane as ready if it has a queued call, and its limits allow one more. Call it after each change of the lane.
-function M.review(world, name)
-  local state = world.state
-  local lane = state.lanes[name]
-  local limits = options.of_action(world.options, lane.action)
-  local is_ready = lane.queued > 0 and lane.leased < limits.concurrency and lane.recent < (limits.rate or math.huge)
-  if is_ready and not lane.ticket then
-    lane.ticket = next_ticket(state)
-    state.ready[key(lane.action, lane.ticket)] = name
-  elseif lane.ticket and not is_ready then
-    state.ready[key(lane.action, lane.ticket)], lane.ticket = nil, nil
+function M.review(world, name, lane)
+  local state, action, ticket = world.state, lane.action, lane.ticket
+  local limits, queued, leased, recent = options.of_action(world.options, action), lane.queued, lane.leased, lane.recent
+  local is_ready = queued > 0 and leased < limits.concurrency and recent < (limits.rate or math.huge)
+  if is_ready and not ticket then
+    ticket = M.next_ticket(state)
+    state.ready[key(action, ticket)], lane.ticket = name, ticket
+  elseif ticket and not is_ready then
+    state.ready[key(action, ticket)], lane.ticket = nil, nil
   end
-  if lane.queued + lane.leased + lane.recent == 0 then state.lanes[name] = nil end
+  if queued + leased + recent == 0 then state.lanes[name] = nil end
 end
 
 ---Takes one from a lane's count: "queued", "leased", or "recent" for the calls that count for its rate.
 function M.count_down(world, name, field)
   local lane = world.state.lanes[name]
   lane[field] = lane[field] - 1
-  M.review(world, name)
+  M.review(world, name, lane)
 end
 
 local function enqueue(world, call_key, call)
   local state, name = world.state, call.lane
-  if not state.lanes[name] then state.lanes[name] = { action = unkey(name), queued = 0, leased = 0, recent = 0 } end
   local lane = state.lanes[name]
-  call.ticket, call.timer, lane.queued = next_ticket(state), nil, lane.queued + 1
+  if not lane then
+    lane = { action = unkey(name), queued = 0, leased = 0, recent = 0 }
+    state.lanes[name] = lane
+  end
+  call.ticket, lane.queued = M.next_ticket(state), lane.queued + 1
   state.queue[name .. key(call.ticket)] = call_key
-  M.review(world, name)
+  if not lane.ticket then M.review(world, name, lane) end
 end
 
 -- ---- for workflows ----
@@ -95,6 +99,7 @@ function M.end_pause(world, call_key)
   local call = world.state.calls[call_key]
   if not call or call.leased or call.ticket then return end
   world.ctx.cancel(call.timer)
+  call.timer = nil
   enqueue(world, call_key, call)
 end
 
@@ -103,14 +108,19 @@ end
 ---Returns the key in state.ready of the action's lane whose turn it is, and the lane's name; or nil.
 function M.first_ready(state, action) return range(state.ready, { prefix = key(action) })() end
 
----Starts or renews the lease of a call. Returns its length: that of the call's options, or `lease_ms_max`.
-function M.lease(world, call_key, lease_ms_max)
-  local call, ctx = world.state.calls[call_key], world.ctx
-  local lease_ms = call.lease_ms or options.of_action(world.options, (unkey(call.lane))).lease_ms
-  lease_ms = math.min(lease_ms, lease_ms_max or lease_ms)
-  ctx.cancel(call.timer)
-  call.leased, call.timer = true, ctx.after(lease_ms, "end_lease", call_key)
+-- Returns the length of the new lease: that of the call's options, or `lease_ms_max`.
+local function lease(world, call_key, call, limits, lease_ms_max)
+  local lease_ms = call.lease_ms or limits.lease_ms
+  if lease_ms_max and lease_ms_max < lease_ms then lease_ms = lease_ms_max end
+  call.leased, call.timer = true, world.ctx.after(lease_ms, "end_lease", call_key)
   return lease_ms
+end
+
+---Starts the lease of a call again.
+function M.renew(world, call_key, lease_ms_max)
+  local call = world.state.calls[call_key]
+  world.ctx.cancel(call.timer)
+  lease(world, call_key, call, options.of_action(world.options, (unkey(call.lane))), lease_ms_max)
 end
 
 -- Returns the action's next call as a worker gets it, and the size of its input; or nil.
@@ -120,15 +130,16 @@ local function take_one(world, action, lease_ms_max)
   if not name then return nil end
   local lane, queued, call_key = state.lanes[name], range(state.queue, { prefix = name })()
   local call, limits = state.calls[call_key], options.of_action(world.options, action)
+  local attempt, input = call.attempt + 1, call.input
   state.ready[position], state.queue[queued], lane.ticket, call.ticket = nil, nil, nil, nil
-  lane.leased, call.attempt = lane.leased + 1, call.attempt + 1
+  lane.queued, lane.leased, call.attempt = lane.queued - 1, lane.leased + 1, attempt
   if limits.rate then
     lane.recent = lane.recent + 1
     world.ctx.after(limits.per_ms, "end_period", name)
   end
-  M.count_down(world, name, "queued")
-  return { key = call_key, attempt = call.attempt, action = action, id = call.id, input = values.decode(call.input),
-    lease_ms = M.lease(world, call_key, lease_ms_max) }, #(call.input or "")
+  M.review(world, name, lane)
+  return { key = call_key, attempt = attempt, action = action, id = call.id, input = values.decode(input),
+    lease_ms = lease(world, call_key, call, limits, lease_ms_max) }, #(input or "")
 end
 
 ---Leases up to `limit` calls, from each of the actions in turn. Returns them, and whether more may be ready.

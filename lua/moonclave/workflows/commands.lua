@@ -106,9 +106,11 @@ local function finish(world, call_key, outcome)
   return event and id
 end
 
+local function one_if(value) return value and value ~= null and 1 or 0 end
+
 -- Returns the result of `finish`, and the code and the message of an error if the answer is rejected.
 local function accept(world, answer, command)
-  local call, given = world.state.calls[answer.key], 0
+  local call = world.state.calls[answer.key]
   if not call or call.dropped and answer.renew then
     return nil, "call_ended", "the call was answered before, or its workflow no longer waits for it"
   end
@@ -116,14 +118,12 @@ local function accept(world, answer, command)
     return nil, "lease_ended",
       "the attempt was answered before, or its lease has ended: the call goes on with the same key"
   end
-  for _, field in ipairs { "result", "error", "failure", "renew" } do
-    if answer[field] and answer[field] ~= null then given = given + 1 end
-  end
+  local given = one_if(answer.result) + one_if(answer.error) + one_if(answer.failure) + one_if(answer.renew)
   if given > 1 or answer.error and not values.is_refusal(answer.error) then
     return nil, "bad_request", "an answer has at most one of result, error (with a code), failure and renew"
   end
   if answer.renew then
-    calls.lease(world, answer.key, command.lease_ms)
+    calls.renew(world, answer.key, command.lease_ms)
     return nil
   end
   local field = answer.error and "error" or "result"

@@ -76,6 +76,6 @@ return function(world)
     log(("%d open workflows were not replayed (check_max): each is parked when it wakes, if its steps differ"):format(
       skipped))
   end
-  for name in pairs(world.state.lanes) do calls.review(world, name) end
+  for name, lane in pairs(world.state.lanes) do calls.review(world, name, lane) end
   if next(world.state.runs.parked) then world.ctx.after(0, "unpark", {}) end
 end

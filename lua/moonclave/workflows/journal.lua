@@ -34,15 +34,13 @@ function M.decode(bytes)
   while from <= size do
     local kind, name, place, flags, due, timer, decided, result, err, input, options, after =
       unpack(FORMAT, bytes, from)
-    local step = { kind = kind, place = place }
-    if name ~= "" then step.name = name end
-    if flags & DONE ~= 0 then step.done = true end
+    local step = { kind = kind, place = place, name = name ~= "" and name or nil, done = flags & DONE ~= 0 or nil,
+      result = result ~= "" and result or nil }
     if flags & DROPPED ~= 0 then step.dropped = true end
     if flags & CALLING ~= 0 then step.calling = true end
     if due ~= 0 then step.due = due end
     if timer ~= 0 then step.timer = timer end
     if decided ~= 0 then step.decided = decided end
-    if result ~= "" then step.result = result end
     if err ~= "" then step.error = err end
     if input ~= "" then step.input = input end
     if options ~= "" then step.options = options end

@@ -296,7 +296,7 @@ function M.run(world, run, steps, dry)
   local recorded, known = {}, #steps
   for i = 1, known do recorded[steps[i].place] = steps[i] end
   local pass = { world = world, run = run, steps = steps, recorded = recorded, branch = "", position = 0,
-    draining = run.cancel, dry = dry, lines = dry == "lines" and {} }
+    stopped = false, draining = run.cancel, dry = dry, lines = dry == "lines" and {} }
   local body = world.define[run.name]
   if not body then return { bug = { message = ("the app no longer defines %s"):format(run.name) } } end
   local flow = setmetatable({ id = run.id, version = run.version, _pass = pass }, pass.lines and NOTING or PLAIN)

@@ -67,10 +67,7 @@ end
 function M.events(state, id) return range(state.events, { prefix = key(id) }) end
 
 ---Adds an event. The caller wakes the workflow.
-function M.post(state, id, event)
-  state.tickets = state.tickets + 1
-  state.events[key(id, state.tickets)] = event
-end
+function M.post(state, id, event) state.events[key(id, calls.next_ticket(state))] = event end
 
 -- Returns the oldest event for which a step waits, that step, and the event's key. A signal stays until its wait, but
 -- the event of a dropped step is deleted.
