@@ -61,6 +61,13 @@ describe("a deploy", function()
     assert.same({ 150, 3 }, { app:query "flows.counts".done, app:get "w99".result })
   end)
 
+  it("stays within migrate_steps_max if that is 2,000 times check_max, as by default", function()
+    local source, options = main "flow:sleep(1000)", "{ check_max = 500 }"
+    local app = apps.new(source, options, { migrate_steps_max = 2000 * 500 })
+    for i = 1, 500 do app:start("w" .. i, { ("a"):rep(30):byte(1, -1) }) end
+    assert(app:deploy(source, options))
+  end)
+
   it("takes samples after check_max, and a workflow that was left out is parked if it differs", function()
     local source = main 'if input == "odd" then flow:wait "a" else flow:wait "b" end'
     local app = apps.new(source)

@@ -6,7 +6,7 @@ local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
 
 local NAMED_MAX, LOGGED_MAX = 3, 100 -- how many broken workflows the error names, and the log
-local BYTES_PER_STEP = 80            -- for check_max, large values count as a step for so many bytes
+local BYTES_PER_STEP = 80            -- for check_max, so many bytes of a workflow count as one more step
 
 -- Says why the new code cannot go on with a workflow, or returns nil.
 local function objection(world, run)
@@ -35,7 +35,7 @@ local function check(world)
       local kind = key(run.name, run.version, length)
       if left > 0 or not seen[kind] then
         seen[kind] = true
-        left = left - math.max(1, length, runs.size(run) // BYTES_PER_STEP)
+        left = left - math.max(1, length) - runs.size(run) // BYTES_PER_STEP
         local wrong = objection(world, run)
         if wrong then total = total + 1 end
         if wrong and total <= LOGGED_MAX then broken[total] = ("%s (%s): %s"):format(id, run.name, wrong) end
