@@ -170,6 +170,7 @@ describe("deploy", function()
         "migrate from version 1: fsm.lua:7: half way", "fsm.lua:7: in function <fsm.lua:5>" },
       { app(0), "version 0 cannot follow version 1: an older version needs a migrate" },
       { app(2, "function fsm.migrate() end"), "it must return the state, or a table to take its place" },
+      { app(2, "require 'moonclave.app'(fsm).on_deploy = function() return nil, 'not today' end"), "not today" },
       { app(2, "x = = 1"), "fsm.lua:5: unexpected symbol near '='" },
       { app(2, "function fsm.migrate(state) while true do end end"), "migrate_steps_max" },
       { app(2, nil, { ["api.lua"] = "error 'no api'" }),
@@ -183,6 +184,7 @@ describe("deploy", function()
       assert.is_truthy(complaint:find("nothing was sent", 1, true), complaint)
       if row[3] then assert.is_truthy(complaint:find(row[3], 1, true), complaint) end
       assert.is_nil(complaint:find("^%[C%]: in %?"), complaint) -- a trace that names no line
+      assert.not_matches("moonclave/app.lua", complaint, 1, true)
       local printed = expect.exit(1, deploy(row[1], "--dry-run", "--json"))
       assert.matches('"deployed":false', printed, 1, true)
     end

@@ -4,6 +4,7 @@
 local changes = require "moonclave.cli.deploy.changes"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
+local failures = require "moonclave.failures"
 local fsm = require "moonclave.fsm"
 local schema = require "moonclave.schema"
 
@@ -154,8 +155,8 @@ function M.run(reader, about, bundle, log, may_drop)
   trial.took_ms, trial.logged = math.floor((channel.clock() - began) * 1e6) / 1000, lines_of(new:logged())
   if code == "internal" then check("", code) end
   if code ~= "ok" then
-    local frames = new:traceback()
-    trial.refused, trial.traceback = text, frames ~= "" and frames ~= "[C]: in ?" and lines_of(frames) or nil
+    local frames = new:traceback() -- It helps only if it has a line of the app.
+    trial.refused, trial.traceback = text, failures.positions(frames, true) and lines_of(frames) or nil
     return trial
   end
   trial.before, trial.after, trial.changes = old:names(), new:names(), changes.between(old, new)
