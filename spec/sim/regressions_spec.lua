@@ -73,6 +73,11 @@ describe("found by a seed #extra", function()
     assert.is_true(result.ok, sim.report(result))
   end)
 
+  it("a short run cut off a founder from the start, and the simulator expected progress without it", function()
+    local result = sim.run { seed = 799, app = "spec/sim/tables", duration = 5, divergence = true }
+    assert.is_true(result.ok and result.coverage.commits > 0, sim.report(result))
+  end)
+
   it("a small disk refused a migrate, and the simulator blamed the version", function()
     local result = sim.run { seed = 2, deploys = true, machine = "lua", app = "spec/sim/app" }
     assert.is_true(result.ok and result.coverage.with_small_disks > 0, sim.report(result))

@@ -160,7 +160,8 @@ uint64_t sim_steps(const struct sim *sim)
     return steps;
 }
 
-/* Draws the nodes to heal: a majority of every configuration that may still decide something, and perhaps more. */
+/* Draws the nodes to heal: a majority of every configuration that may still decide something, and perhaps more. If
+ * none of those knows of a cluster yet, all are healed, because founding one needs every founder. */
 static uint32_t draw_healthy(struct sim *sim)
 {
     unsigned shuffled[SIM_NODES_MAX] = {0}, count = 0, min = 0;
@@ -177,7 +178,9 @@ static uint32_t draw_healthy(struct sim *sim)
     electorates_draw_up(sim, NULL, &electorates);
     while (min < count && !electorates_have(&electorates, healthy)) healthy |= 1u << shuffled[min++];
     unsigned size = (unsigned)draw_between(sim, STREAM_FAULTS, min, count);
-    for (unsigned i = min; i < size; i++) healthy |= 1u << shuffled[i];
+    bool founded = false;
+    for (unsigned i = 0; i < size; i++) founded |= sim->nodes[shuffled[i]].disk.configuration != NULL;
+    for (unsigned i = min; i < (founded ? size : count); i++) healthy |= 1u << shuffled[i];
     return healthy;
 }
 
