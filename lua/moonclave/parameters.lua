@@ -1,21 +1,22 @@
 -- Checks the parameters of the SELECTs in fsm.sql while an app loads. It runs in a Lua state of its own on every node
 -- (src/script/fsm/selects.c), and looks only at the text, so that no release of SQLite decides whether an app loads.
 --
--- A URL has only text. SQLite converts text that is compared with a column of numbers, but in `n + 1 = :n` the text
--- matches nothing. So a parameter needs a declared type, unless the statement plainly lets SQLite convert it.
+-- A URL has only text. In `n + 1 = :n` text matches nothing, and in `n < :n` text that is not a number matches every
+-- row. So a parameter needs a declared type, unless it is plainly compared with strings, or is a LIMIT or an OFFSET,
+-- which SQLite checks.
 local declaration = require "moonclave.declaration"
 
 local fail, names_of = declaration.fail, declaration.names_of
 
 -- A statement's shape has one character for each token:
---   C  a column of numbers or strings    B  a column of bytes     P  a parameter    =  a comparison
+--   C  a column of strings               B  a column of bytes     P  a parameter    =  a comparison
 --   A  a word that a condition follows   L  LIMIT or OFFSET       R  BETWEEN        w  any other word, or a string
 --   S  a word after which a column's name may stand for an expression, as the second SELECT does
 local WORDS = {
   ["and"] = "A", ["or"] = "A", on = "A", when = "A", where = "A", limit = "L", offset = "L", between = "R",
   glob = "=", ["in"] = "=", is = "=", like = "=", having = "S", select = "S", values = "S", with = "S",
 }
-local COLUMNS = { integer = "C", number = "C", string = "C", bytes = "B" }
+local COLUMNS = { string = "C", bytes = "B" }
 local ENDS = "%f[ALSw);]" -- No operator follows the parameter.
 local COMPARED = { "[A(]C=P" .. ENDS, "[A(]CRPAP" .. ENDS, "[A(]C=%(P[P,]*%)", "[A(]%(C[C,]*%)=%(P[P,]*%)" }
 
@@ -44,7 +45,7 @@ end
 
 -- Returns the character of each column of the tables that the statement names. It is "w" if the tables disagree.
 local function columns_of(tokens, tables)
-  local kinds = { _index = "C", _number = "C" }
+  local kinds = {}
   for _, token in ipairs(tokens) do
     local declared = token.text and tables[token.text:lower()]
     for _, column in ipairs(declared and declared.columns or {}) do
@@ -70,17 +71,17 @@ local function shape_of(statement, tables)
   return table.concat(shape) .. ";", texts
 end
 
--- Returns the shape without the parameters that SQLite converts: they become "w".
-local function without_converted(shape)
-  local function converted(part) return (part:gsub("P", "w")) end
-  shape = shape:gsub("LP" .. ENDS, converted)
-  for _, pattern in ipairs(shape:find "S.*S" and {} or COMPARED) do shape = shape:gsub(pattern, converted) end
+-- Returns the shape without the parameters that may be text: they become "w".
+local function without_textual(shape)
+  local function as_words(part) return (part:gsub("P", "w")) end
+  shape = shape:gsub("LP" .. ENDS, as_words)
+  for _, pattern in ipairs(shape:find "S.*S" and {} or COMPARED) do shape = shape:gsub(pattern, as_words) end
   return shape
 end
 
 local function check(place, statement, tables, declared)
   local shape, texts = shape_of(statement, tables)
-  local doubtful = without_converted(shape)
+  local doubtful = without_textual(shape)
   local with_bytes = shape:match("[A(]B=()P" .. ENDS)
   if with_bytes then
     fail(place, ": an argument is text, which equals no bytes: write CAST(%s AS BLOB)", texts[with_bytes])

@@ -5,26 +5,28 @@ local fsm = require "native.machine"
 local function refusal(statement, arguments)
   local code, text = fsm.check(fsm.bundle { ["fsm.lua"] = ([[return { commands = {}, arguments = %s, sql = {
     tables = { t = { columns = { k = "string", n = "integer", done = "boolean", raw = "bytes" }, key = { "k" } },
-      other = { columns = { total = "integer" }, key = { "total" } } },
+      other = { columns = { total = "string" }, key = { "total" } } },
     queries = { q = %q } } }]]):format(arguments, statement) })
   return code ~= "ok" and text or nil
 end
 
 describe("a parameter of a named SELECT", function()
-  it("needs no declaration where SQLite converts the text of a URL", function()
-    for _, rest in ipairs { "WHERE k = :k AND n < :n ORDER BY n LIMIT :limit OFFSET :skip", 'WHERE T."n">=:n;',
-      "WHERE (_index, _number) > (:index, :number)", "WHERE (n BETWEEN :low AND :high OR n IN (:a, :b))",
+  it("needs no declaration where any text of a URL is right or is refused", function()
+    for _, rest in ipairs { "WHERE k = :k AND n < 5 ORDER BY n LIMIT :limit OFFSET :skip", 'WHERE T."k">=:k;',
+      "WHERE (k, k) > (:a, :b)", "WHERE (k BETWEEN :low AND :high OR k IN (:a, :b))",
       "WHERE k LIKE :k -- n + :n", "WHERE lower(k) = :user /* ? */ AND k <> ':n?'", "JOIN other ON total = :n",
     } do
       assert.is_nil(refusal("SELECT n FROM t " .. rest), rest)
     end
   end)
 
-  it("needs a declaration wherever text would silently match nothing", function()
+  it("needs a declaration wherever text would silently match nothing or everything", function()
     for _, statement in ipairs { "SELECT n FROM t WHERE n + 0 = :x", "SELECT n FROM t WHERE 0 + n = :x",
-      "SELECT n FROM t WHERE abs(n) = :x", "SELECT n FROM t WHERE n = :n AND done = :x", "SELECT max(1, :x)",
-      "SELECT k, sum(n) n FROM t GROUP BY k HAVING (n > :x)", "SELECT n FROM (SELECT n + 1 AS n FROM t) WHERE n = :x",
+      "SELECT n FROM t WHERE abs(n) = :x", "SELECT n FROM t WHERE k = :n AND done = :x", "SELECT max(1, :x)",
+      "SELECT k, sum(n) k FROM t GROUP BY 1 HAVING (k > :x)", "SELECT k FROM (SELECT n + 1 AS k FROM t) WHERE k = :x",
       "SELECT n + 1 AS total FROM t WHERE total = :x", "SELECT n FROM t WHERE (n + 0, k) > (:x, :x)",
+      "SELECT n FROM t WHERE n < :x", "SELECT n FROM t WHERE (_index, _number) > (:x, :x)",
+      "SELECT n FROM t WHERE k + 0 = :x", "SELECT n FROM t WHERE 0 + k = :x", "SELECT n FROM t WHERE length(k) = :x",
     } do
       assert.matches("^fsm.lua: sql.queries.q: :x needs a type.*fsm.arguments$", refusal(statement) or statement)
       assert.is_nil(refusal(statement, '{ q = { x = "integer", n = "integer" } }'))

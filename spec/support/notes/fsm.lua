@@ -12,6 +12,7 @@ fsm.sql = {
   },
   queries = {
     notes = "SELECT n, text, done, share, raw FROM notes WHERE owner = :owner AND n > :after ORDER BY n",
+    first = "SELECT n FROM notes WHERE owner = :owner ORDER BY n LIMIT :limit",
     mine = "SELECT n FROM notes WHERE owner = :user ORDER BY n -- not :this",
     page = "SELECT n FROM notes WHERE owner = :owner AND n > coalesce(:from, 0) ORDER BY n LIMIT :limit",
     secret = "SELECT n FROM notes WHERE owner = 'root'",
@@ -26,7 +27,12 @@ fsm.sql = {
   },
 }
 
-fsm.arguments = { page = { owner = "string", from = "integer", limit = { type = "integer", default = 2, max = 50 } } }
+local INTEGER = { type = "integer", required = true }
+fsm.arguments = {
+  notes = { owner = "string", after = INTEGER },
+  page = { owner = "string", from = "integer", limit = { type = "integer", default = 2, max = 50 } },
+  feed = { index = INTEGER, number = INTEGER },
+}
 
 function fsm.init() return { events = 0 } end
 

@@ -288,8 +288,8 @@ static enum error_code fail(const struct tables_reader *reader, int status, stru
     const char *text = reader->db != NULL ? sqlite3_errmsg(reader->db) : sqlite3_errstr(status);
     switch (status & 0xff) {
     case SQLITE_AUTH:
-    case SQLITE_ERROR:
-    case SQLITE_MISMATCH: return error_set(error, ERROR_COMMAND_FAILED, "%s", reader->denied ? reader->denied : text);
+    case SQLITE_ERROR: return error_set(error, ERROR_COMMAND_FAILED, "%s", reader->denied ? reader->denied : text);
+    case SQLITE_MISMATCH: return error_set(error, ERROR_BAD_REQUEST, "LIMIT and OFFSET take only integers");
     case SQLITE_TOOBIG: return error_set(error, ERROR_TOO_LARGE, "a value is larger than block_bytes_max");
     case SQLITE_NOMEM:
         return error_set(error, ERROR_TOO_LARGE, "the SELECT needs too much memory: let it read fewer large values");
