@@ -1,5 +1,6 @@
 -- The file of the SQL tables on real nodes. The specs read it as users do, with the sqlite3 program.
 local cluster = require "support.cluster"
+local shim = require "support.shim"
 local strace = require "support.strace"
 local uv = require "luv"
 local moonclave = cluster.moonclave
@@ -199,6 +200,24 @@ describe("the SQL tables of a cluster", function()
     other:start "n1"
     cluster.eventually("the first app", function() return other:http("n1", "PUT", "/kv/a", "1").status == 200 end)
     run("backup", without, "--addr", address)
+  end)
+
+  cluster.it("are not changed by a deploy for which a disk is too small", function()
+    local alone <close> = cluster.started { nodes = 1, app = c.app, wrap = shim.wrap }
+    local function deploy(old, new, ...)
+      cluster.write_file(alone.folder .. "/next.lua", (FSM:gsub(old, new)))
+      return select(2, moonclave("deploy", alone.folder .. "/next.lua", "-y", "--addr", alone:address "n1", ...))
+    end
+    assert.equal("9000", alone:http("n1", "POST", "/v1/command/add", '{"rows":9000}').body)
+    local indexed = 'indexes = { { "text" } }, key ='
+    assert.matches("dry run: nothing was sent", deploy("key =", indexed, "--dry-run"))
+    shim.set(alone, "n1", { free_mib = 1 })
+    cluster.eventually("the node has measured its disk", function()
+      return tonumber(alone:status "n1":match '"disk_free_bytes":(%d+)') <= 1 << 20
+    end)
+    assert.matches("nothing was sent: .* about 4.%d MB of free disk space, but n1 has", deploy("key =", indexed))
+    assert.matches("nothing was sent: .* about 1.%d MB", deploy(', text = "string"', "", "--drop-data", "--no-dry-run"))
+    assert.matches("dry run: nothing was sent", deploy("key =", indexed, "--dry-run", "--force"))
   end)
 
   cluster.it("are found damaged in a backup, which still restores the state", function()

@@ -172,6 +172,7 @@ void host_status(const struct host *host, struct buffer *out)
     mp_put_text(&map, "consistency", host_consistency_name(host->divergence->report.consistency));
     write_counters(&host->counters, mp_put(&map, "counters"));
     mp_put_u64(&map, "deploying_at", deploying(host) ? host->apply->entry.index : 0);
+    if (host->space.known) mp_put_u64(&map, "disk_free_bytes", space_free(&host->space));
     mp_put_boolean(&map, "disk_full", host->disk_full);
     mp_put_u64(&map, "durable_index", status.durable_index);
     mp_put_u64(&map, "first_index", status.first_index);

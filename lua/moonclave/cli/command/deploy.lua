@@ -12,6 +12,7 @@ local fsm = require "moonclave.fsm"
 local reports = require "moonclave.cli.deploy.report"
 local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
+local space = require "moonclave.cli.deploy.space"
 local trials = require "moonclave.cli.deploy.trial"
 
 local PAUSE_S, ANSWER_S = 0.2, 2
@@ -51,6 +52,12 @@ local function check_selects(found, machine)
     if not one.note then fail("script_error", "nothing was sent: %s", text) end
     table.insert(found.report.warnings, text)
   end
+end
+
+local function check_space(options, cluster, found, machine)
+  local tables = not options.force and (machine:sql() or {}).tables
+  local why = tables and space.check(cluster, tables, found.report.warnings, options.timeout)
+  if why then fail("disk_full", "nothing was sent: %s: free some space; --force sends it anyway", why) end
 end
 
 -- A node that lacks a secret could not load api.lua.
@@ -100,18 +107,20 @@ local function dry_run(options, cluster, found)
   reports.complete(found)
   if not found.trial.refused then
     check_selects(found, found.trial.machine)
+    check_space(options, cluster, found, found.trial.machine)
     check_scripts(found, cluster, found.app.config, found.trial.after, found.report.problems)
   end
   check_source(found)
 end
 
 -- Checks the app without the state, and so without the cluster's budgets and config. Problems are only shown, except
--- that fsm.lua must load.
-local function check_without_state(cluster, found)
+-- that fsm.lua must load, and its tables must fit.
+local function check_without_state(options, cluster, found)
   local machine = fsm.new()
   local code, text = machine:restore_begin(found.bundle)
   if code ~= "ok" then fail(code, "the app does not load, nothing was sent: %s", text) end
   check_selects(found, machine)
+  check_space(options, cluster, found, machine)
   check_scripts(found, cluster, {}, machine:names(), found.report.warnings)
   check_source(found)
 end
@@ -208,6 +217,7 @@ worked before and now always fails, nothing is sent unless you give --force.
   refused unless you give --force: the file may need what only the nodes have.
   SQL tables, optional columns and indexes may be added. A version that drops a table or a column, or keeps rows for
   a shorter time, is refused unless you give --drop-data.
+  If a node lacks the disk space to add an index or to drop a column, nothing is sent unless you give --force.
   Every node is asked whether it has the secrets of api.secrets. If one is missing, nothing is sent.
 
 If somebody else has deployed in the meantime, you are told of the conflict: check again before retrying. After a
@@ -221,7 +231,7 @@ timeout you can safely repeat the command: nothing is done twice.
   flags = {
     { "drop-data", "even if the new version drops rows or columns of SQL tables" },
     { "dry-run", "only show what would change" },
-    { "force", "even if api.lua or policy.lua does not load here, or commands fail" },
+    { "force", "even if api.lua or policy.lua does not load here, commands fail, or a disk is too small" },
     { "json", "print everything as one JSON object; needs --yes or --dry-run" },
     { "no-dry-run", "do not fetch the state and try the app on it: for a state that is too large" },
     { "yes", "do not ask for confirmation" },
@@ -239,7 +249,7 @@ timeout you can safely repeat the command: nothing is done twice.
   end,
   run = function(options, cluster)
     local found = begin_report(options, cluster)
-    if not found.report.same and options.no_dry_run then check_without_state(cluster, found) end
+    if not found.report.same and options.no_dry_run then check_without_state(options, cluster, found) end
     if not found.report.same and not options.no_dry_run then dry_run(options, cluster, found) end
     if found.report.same then
       local since = "the cluster runs this app already (app %s, since index %d): there is nothing to do"
