@@ -150,6 +150,7 @@ local read
 
 local function read_table(text, at, close)
   local result, count = {}, 0
+  local may_be_tag = text:find('^%s*"%$', at) -- a node escapes the $ of a table that only looks like a tag
   local mark, after = text:match("^%s*(.)()", at)
   while mark ~= close do
     count = count + 1
@@ -163,8 +164,9 @@ local function read_table(text, at, close)
     assert(mark == "," or mark == close)
     at = after
   end
-  if count == 1 and type(result["$bytes"]) == "string" then return from_base64(result["$bytes"]), after end
-  return count == 1 and FLOATS[result["$float"]] or result, after
+  if count ~= 1 or not may_be_tag then return result, after end
+  if type(result["$bytes"]) == "string" then return from_base64(result["$bytes"]), after end
+  return FLOATS[result["$float"]] or result, after
 end
 
 function read(text, at)

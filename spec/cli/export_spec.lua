@@ -201,6 +201,8 @@ describe("a cluster's state", function()
     for line, why in pairs {
       ['{"path":["a"],"value":'] = "this is not JSON: column 22", ["[1]"] = "a line must be an object",
       ['{"path":"a","value":1}'] = '"path" must be a list', ['{"path":["a",1.5],"value":1}'] = "key 2 of",
+      ['{"path":["\\"99999999999999999999"],"value":[-9223372036854775808,0.99999999999999999999,9223372036854775808]}']
+        = "the integer 9223372036854775808 does not fit",
       ['{"path":["a"]}'] = '"value" or "expires" is missing',
       ['{"path":["a"],"vaule":1}'] = 'there is no field "vaule"',
       ['{"path":["a"],"expires":"soon"}'] = '"expires" must be', ['{"path":[],"value":1}'] = '"path" must be a list',

@@ -94,7 +94,7 @@ describe("a workflow", function()
     local app, deep = main 'return flow:call("x", input)', {}
     for _ = 2, 20 do deep = { a = deep } end
     for _, input in ipairs { { { deep } }, { ["a\0"] = 1 }, { ["$bytes"] = "x" }, { ["$float"] = "x" },
-      { ["\xff"] = 1 } } do
+      { ["\xff"] = 1 }, { ["$bytes"] = "YQ==" }, { ["$float"] = "inf" } } do
       assert.equal("bad_request", app:refusal("flows.start", { id = "w", name = "main", input = input }))
     end
     app:start("w", deep)

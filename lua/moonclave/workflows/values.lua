@@ -12,7 +12,8 @@ local function encode_nested(value)
   if type(value) ~= "table" then return json.encode(value) end
   local text = json.encode { { { { value } } } }:sub(5, -5)
   local is_doubtful = text:find("\\u0000", 1, true) or text:find('"$', 1, true)
-  if is_doubtful and (text:find '[{,]"%$bytes:[%w+/=]*":' or not json.decode(text)) then
+  local looks_like_tag = text:find('{"\\u0024', 1, true)
+  if looks_like_tag or is_doubtful and (text:find '[{,]"%$bytes:[%w+/=]*":' or not json.decode(text)) then
     error("a key is not UTF-8, has a zero byte, or is $bytes or $float, which JSON reserves here", 0)
   end
   return text

@@ -32,6 +32,11 @@ describe("the plain client's JSON", function()
     assert.equal('[1,null,{"a":null}]', json.encode(json.decode ' [ 1 , null , { "a" : null } ] ', ""))
   end)
 
+  it("tells a table that looks like a tag from the tag", function()
+    local value = { { ["$bytes"] = "/w==" }, "\255", { ["$float"] = "inf" }, 1 / 0, { ["$bytes"] = "\255" } }
+    assert.same(value, (json.decode(http.json_from_value(base.pack(value)))))
+  end)
+
   it("refuses to write what would arrive as something else, and says where", function()
     local loop = {}
     loop[1] = loop

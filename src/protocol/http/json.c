@@ -295,7 +295,13 @@ static void append_bytes(struct buffer *out, const char *before, struct slice by
     buffer_append_text(out, after);
 }
 
-static bool print_key(struct mp_reader *reader, struct buffer *out)
+static bool is_at_string(struct mp_reader reader)
+{
+    return mp_read_string(&reader, &(struct slice){0});
+}
+
+/* A map that only looks like a tag has its $ escaped. That is the same JSON, but a reader can tell the two apart. */
+static bool print_key(struct mp_reader *reader, bool is_alone, struct buffer *out)
 {
     struct mp_item item;
     if (!mp_read(reader, &item)) return false;
@@ -303,6 +309,8 @@ static bool print_key(struct mp_reader *reader, struct buffer *out)
         buffer_append_format(out, "\"%" PRId64 "\"", item.integer);
     else if (item.type != MP_STRING)
         return false;
+    else if (is_alone && slice_is_listed(item.string, "$bytes, $float") && is_at_string(*reader))
+        buffer_append_format(out, "\"\\u0024%.5s\"", (const char *)item.string.data + 1);
     else if (utf8_valid(item.string))
         append_string(out, item.string);
     else
@@ -317,7 +325,7 @@ static bool print_container(struct mp_reader *reader, const struct mp_item *head
     buffer_append_byte(out, map ? '{' : '[');
     for (uint32_t i = 0; i < head->count; i++) {
         if (i > 0) buffer_append_byte(out, ',');
-        if ((map && !print_key(reader, out)) || !print_value(reader, out, depth)) return false;
+        if ((map && !print_key(reader, head->count == 1, out)) || !print_value(reader, out, depth)) return false;
     }
     buffer_append_byte(out, map ? '}' : ']');
     return true;

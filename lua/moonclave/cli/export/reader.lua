@@ -7,6 +7,7 @@ local M = {}
 
 local PATH_MAX = 24 -- the most levels of tables in the state
 local TIME_MAX = (1 << 53) - 1
+local LONG_NUMBER = ("%d"):rep(19)
 local FIELDS = { path = true, value = true, expires = true }
 
 local function refuse(text, ...) error(text:format(...), 0) end
@@ -66,6 +67,16 @@ end
 local function pack(line)
   local fine, bytes = pcall(channel.pack, line)
   return fine and bytes or refuse("%s", (bytes:gsub("^%.", "")))
+end
+
+-- The parser would round an integer of more than 64 bits to a float. `text` is valid JSON.
+local function check_integers(text)
+  if not text:find(LONG_NUMBER) then return end
+  for word in text:gsub("\\.", ""):gsub('"[^"]*"', ""):gmatch "[%d.eE+-]+" do
+    if word:find "^%-?%d+$" and math.type(tonumber(word)) ~= "integer" then
+      refuse("the integer %s does not fit 64 bits: write it as a string, or add .0 for a float", word)
+    end
+  end
 end
 
 local function check(line)
@@ -134,6 +145,7 @@ function M.read(text, keys)
   local bytes, line, why = archive.from_json(text)
   if not bytes then refuse("this is not JSON: %s", (why:gsub("^line 1 ", ""))) end
   if type(line) ~= "table" or line[1] ~= nil then refuse 'a line must be an object: {"path": [...], "value": ...}' end
+  check_integers(text)
   if (line.export or line["end"]) and next(line, (next(line))) == nil then return line end
   if line.table ~= nil or line.row ~= nil then
     check_row(line)

@@ -59,7 +59,7 @@ local function may_be_inexact(text)
   local at = find(text, "{", 1, true)
   if not at then return false end
   repeat
-    if find(text, '^{"?[-%d}]', at) then return true end
+    if find(text, '^{"?[-%d}\\]', at) then return true end
     at = find(text, "{", at + 1, true)
   until not at
   return find(text, '"$', 1, true) or find(text, "\\u0000", 1, true)
