@@ -200,6 +200,16 @@ describe("a web app", function()
     assert.matches("/backup", shell.must(find, "FROM_FILE", closed.folder, folder))
   end)
 
+  cluster.it("is not restored while a node lacks a secret", function()
+    local backup, file = folder .. "/backup", folder .. "/closed-n2/FROM_FILE"
+    assert.equal(0, (operate("backup", backup)))
+    assert(os.rename(file, file .. ".away"))
+    local code, text = operate("restore", backup, "-y")
+    assert(os.rename(file .. ".away", file))
+    assert.matches("nothing was sent: api.lua: the secret FROM_FILE is missing on n2 ", text)
+    assert.equal(1, code)
+  end)
+
   cluster.it("is not deployed while a node lacks a secret; deploy and check name what is left out", function()
     local etag = ask(closed, "GET /app.js").headers.etag
     write { ["api.lua"] = API:format '"NEW"', ["public/app.js"] = "new" }

@@ -10,12 +10,13 @@ local fail = require "moonclave.cli.cluster".fail
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
 local reports = require "moonclave.cli.deploy.report"
+local scripts = require "moonclave.cli.deploy.scripts"
 local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
 local space = require "moonclave.cli.deploy.space"
 local trials = require "moonclave.cli.deploy.trial"
 
-local PAUSE_S, ANSWER_S = 0.2, 2
+local PAUSE_S = 0.2
 
 -- ---- what the cluster runs ----
 
@@ -60,38 +61,6 @@ local function check_space(options, cluster, found, machine)
   if why then fail("disk_full", "nothing was sent: %s: free some space; --force sends it anyway", why) end
 end
 
--- A node that lacks a secret could not load api.lua.
-local function check_secrets(report, cluster, secrets)
-  local members, addresses = cluster:members(), {}
-  for i, member in ipairs(members) do addresses[i] = member.address end
-  for _, name in ipairs(secrets) do
-    local lacking, silent = {}, {}
-    for i, answer in ipairs(cluster.client:ask_each(addresses, "secret/" .. name, ANSWER_S)) do
-      if not answer.result then table.insert(answer.err and silent or lacking, members[i].id) end
-    end
-    if lacking[1] then
-      table.insert(report.problems, ("api.lua: the secret %s is missing on %s (set it in the node's environment, or " ..
-        "put a file of that name into the folder of --app-secrets)"):format(name, table.concat(lacking, ", ")))
-    end
-    if silent[1] then
-      table.insert(report.warnings, ("api.lua needs the secret %s, and %s did not say whether it is there"):format(name,
-        table.concat(silent, ", ")))
-    end
-  end
-end
-
--- Adds to `list` why api.lua and policy.lua do not load. `names` are those of the new version's commands and queries.
-local function check_scripts(found, cluster, config, names, list)
-  local function packed(method) return function() return channel.pack(cluster:call(method)) end end
-  local function log(line)
-    if line:find "^api%.lua: nothing reads" then table.insert(found.report.warnings, line) end
-  end
-  local ports = { status = packed "status", members = packed "members", config = packed "config", log = log }
-  local function problem(_, why) list[#list + 1] = why end
-  local secrets = source.load_scripts(found.bundle, channel.pack(config), names, ports, problem)
-  if secrets[1] then check_secrets(found.report, cluster, secrets) end
-end
-
 local function dry_run(options, cluster, found)
   local fetched, reader, about = pcall(backups.fetch, cluster,
     { what = "fetching the state", timeout = options.timeout })
@@ -108,7 +77,7 @@ local function dry_run(options, cluster, found)
   if not found.trial.refused then
     check_selects(found, found.trial.machine)
     check_space(options, cluster, found, found.trial.machine)
-    check_scripts(found, cluster, found.app.config, found.trial.after, found.report.problems)
+    scripts.check(found, cluster, found.app.config, found.trial.after, found.report.problems)
   end
   check_source(found)
 end
@@ -121,7 +90,7 @@ local function check_without_state(options, cluster, found)
   if code ~= "ok" then fail(code, "the app does not load, nothing was sent: %s", text) end
   check_selects(found, machine)
   check_space(options, cluster, found, machine)
-  check_scripts(found, cluster, {}, machine:names(), found.report.warnings)
+  scripts.check(found, cluster, {}, machine:names(), found.report.warnings)
   check_source(found)
 end
 

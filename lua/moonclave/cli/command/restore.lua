@@ -10,6 +10,7 @@ local flags = require "moonclave.cli.shell.flags"
 local moments = require "moonclave.cli.archive.moments"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
+local scripts = require "moonclave.cli.deploy.scripts"
 local storages = require "moonclave.cli.archive.storage"
 local terminal = require "moonclave.cli.shell.terminal"
 local workers = require "moonclave.workers"
@@ -173,6 +174,15 @@ local function check_file(cluster, path, name, without_rows)
   return reader, about
 end
 
+-- A script that does not load here is only a warning, because it may need what only the nodes have.
+local function check_secrets(cluster, app)
+  local report = { problems = {}, warnings = {} }
+  scripts.check({ bundle = app.bundle, report = report }, cluster, app.config, nil, report.warnings)
+  for _, warning in ipairs(report.warnings) do cluster:print("warning:  " .. warning) end
+  if not report.problems[1] then return end
+  fail("script_error", "nothing was sent: %s; --force restores it anyway", table.concat(report.problems, "\n"))
+end
+
 -- Makes the backup of the moment that --to names. Returns its path, which is in the temporary folder.
 local function make_moment(options, cluster, temporary)
   local kept <close> = files.open(options[1], options.via)
@@ -217,7 +227,8 @@ command that is sent again in one is refused (session_expired), not done twice. 
 the backup's.
 
 FILE is checked first. Then this prints what will be replaced, and asks. Until the switch the cluster works as before.
-If anything fails before it, nothing changes.
+If anything fails before it, nothing changes. Once you agree, the backup's api.lua and policy.lua are loaded on this
+machine, as in a deploy. If a node lacks one of api.secrets, nothing is sent.
 
 DIR is an archive of `moonclave backup --follow`. --to INDEX is the state after that entry, and --to TIME the state just
 before that time. A time is in UTC, unless it has an offset. `moonclave inspect log DIR` finds an entry.
@@ -233,6 +244,7 @@ Exit code 70: a file is damaged.
   arguments = { "FILE" },
   flags = {
     { "abort", "cancel the restore in progress, no matter who began it; takes no FILE" },
+    { "force", "do not load the backup's scripts here, and do not ask the nodes for its secrets" },
     { "json", "print the answer as JSON; needs --yes" },
     { "to", "the moment of the archive: a time, an index, or latest", value = "MOMENT" },
     { "output", "with --to: only write that moment as a backup; asks no node", value = "FILE" },
@@ -280,6 +292,7 @@ Exit code 70: a file is damaged.
       options.settings or status.cluster == about.cluster and "cluster" or "backup")
     job.settings = next(settings.taken) and settings.taken
     if not options.yes then cluster:confirm "this replaces all data of the cluster" end
+    if not options.force then check_secrets(cluster, options.reader:system()) end
     if about.tables and not job.without_rows then send_tables(job, cluster, path) end
     job.answered_at = channel.clock()
     local index = restore(job, cluster, path, options.reader).index

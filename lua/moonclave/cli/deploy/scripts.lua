@@ -1,0 +1,42 @@
+-- Loads api.lua and policy.lua in this process, and asks the nodes for the secrets that api.lua needs.
+local channel = require "moonclave.channel"
+local source = require "moonclave.cli.check.source"
+
+local M = {}
+
+local ANSWER_S = 2
+
+-- A node that lacks a secret could not load api.lua.
+local function check_secrets(report, cluster, secrets)
+  local members, addresses = cluster:members(), {}
+  for i, member in ipairs(members) do addresses[i] = member.address end
+  for _, name in ipairs(secrets) do
+    local lacking, silent = {}, {}
+    for i, answer in ipairs(cluster.client:ask_each(addresses, "secret/" .. name, ANSWER_S)) do
+      if not answer.result then table.insert(answer.err and silent or lacking, members[i].id) end
+    end
+    if lacking[1] then
+      table.insert(report.problems, ("api.lua: the secret %s is missing on %s (set it in the node's environment, or " ..
+        "put a file of that name into the folder of --app-secrets)"):format(name, table.concat(lacking, ", ")))
+    end
+    if silent[1] then
+      table.insert(report.warnings, ("api.lua needs the secret %s, and %s did not say whether it is there"):format(name,
+        table.concat(silent, ", ")))
+    end
+  end
+end
+
+-- Adds missing secrets to found.report.problems, doubts to found.report.warnings, and to `list` why a script of
+-- found.bundle does not load. `names` are those of the app's commands and queries, or nil if they are not known.
+function M.check(found, cluster, config, names, list)
+  local function packed(method) return function() return channel.pack(cluster:call(method)) end end
+  local function log(line)
+    if line:find "^api%.lua: nothing reads" then table.insert(found.report.warnings, line) end
+  end
+  local ports = { status = packed "status", members = packed "members", config = packed "config", log = log }
+  local function problem(_, why) list[#list + 1] = why end
+  local secrets = source.load_scripts(found.bundle, channel.pack(config), names, ports, problem)
+  if secrets[1] then check_secrets(found.report, cluster, secrets) end
+end
+
+return M
