@@ -440,7 +440,7 @@ describe("backup and restore", function()
     code, text = cluster.execute("/bin/sh", { "-c", '"$0" "$@" > /dev/full', cluster.program, "backup", "-",
       "--addr", c:address "n1" })
     assert.equal(1, code)
-    assert.matches("stdout cannot be written: No space left on device", text)
+    assert.matches("stdout cannot be written: No space left on device\n", text)
     text = expect.exit(74, moonclave("backup", c.folder .. "/no/such/folder", "--addr", c:address "n1"))
     assert.matches("No such file or directory", text)
     assert.equal(0, (cluster.execute("/bin/sh", { "-c", '"$0" "$@" > ' .. path, cluster.program, "backup", "-",

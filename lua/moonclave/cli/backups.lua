@@ -90,7 +90,8 @@ function M.create(path)
   local function check(name, done, why, number)
     if done then return done end
     fail(DISK_FULL[number] and "disk_full" or "io_error", "%s cannot be written: %s%s", name or "stdout", why,
-      DISK_FULL[number] and ": the partial file is removed; free some space, or choose another folder" or "")
+      partial and DISK_FULL[number] and ": the partial file is removed; free some space, or choose another folder"
+        or "")
   end
   if partial then file = check(partial, program.open_private(partial, "w")) end
   program.protect_output(partial)
@@ -226,8 +227,18 @@ function M.describe(cluster, path, take_rows)
   }, "\n  ")
 end
 
--- Does `--verify`. With `tables_path`, also writes the SQL tables there, even if they are damaged. A node sends their
--- file as it is, so the checksums do not show damage that the file had before.
+-- Lets SQLite check the tables of the backup `name`, which are in `folder`. A node sends their file as it is, so the
+-- checksums do not show damage that the file had before.
+function M.check_tables(name, folder)
+  local sound, code, why = archive.check_tables(folder)
+  if code == "corrupt" then
+    fail(code, "%s: the SQL tables were already damaged on the node that has made this backup: %s", name,
+      "back up another node, and see `moonclave help guide/operating`")
+  end
+  if not sound then fail(code, "%s: the SQL tables cannot be checked: %s", name, why) end
+end
+
+-- Does `--verify`. With `tables_path`, also writes the SQL tables there, even if they are damaged.
 function M.verify(cluster, path, tables_path)
   local tables <close> = tables_path and M.create(tables_path)
   local copy <close> = temporary_rows.new(tables_path or "-")
@@ -237,13 +248,9 @@ function M.verify(cluster, path, tables_path)
   end)
   if tables and not about.tables then fail("not_found", "%s: its app has no SQL tables", path) end
   if not about.tables then return about, text end
-  local sound, code, why = archive.check_tables(copy.folder)
+  local sound, err = pcall(M.check_tables, path, copy.folder)
   if tables then tables:keep() end
-  if code == "corrupt" then
-    fail(code, "%s: the SQL tables were already damaged on the node that has made this backup: %s", path,
-      "back up another node, and see `moonclave help guide/operating`")
-  end
-  if not sound then fail(code, "%s: the SQL tables cannot be checked: %s", path, why) end
+  if not sound then error(err, 0) end
   return about, text .. (tables and "\n  tables    written to " .. tables_path or "")
 end
 

@@ -234,6 +234,17 @@ describe("the SQL tables of a cluster", function()
     assert.equal(70, code, text)
     assert.matches("already damaged on the node", text)
     assert.equal(#bytes, uv.fs_stat(backup .. ".db").size)
+    local place = alone.folder .. "/archive"
+    local archiver = cluster.process(cluster.program, { "backup", "--follow", place, "--addr", address },
+      { log = place .. ".log" })
+    local _ <close> = setmetatable({}, { __close = function() cluster.signal(archiver, "sigkill") end })
+    cluster.eventually("the archive is found damaged", function()
+      code, text = moonclave("restore", "--verify", place)
+      return code == 70 and text:find "already damaged on the node", text
+    end)
+    cluster.signal(archiver, "sigterm")
+    cluster.wait(archiver)
+    assert.matches("already damaged on the node", select(2, moonclave("restore", "--verify", place, "--to=latest")))
     assert.matches("tables of the backup are damaged", select(2, moonclave("restore", backup, "-y", "--addr", address)))
     run("restore", backup, "--without-rows", "--yes", "--addr", address)
     assert.equal("2000", alone:http("n1", "GET", "/v1/query/count").body)

@@ -1,11 +1,13 @@
 -- The moments that an archive can restore. A moment is the state after one entry: a snapshot, and the log up to there.
 local archive = require "moonclave.archive"
+local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.cli.cluster".fail
 local files = require "moonclave.cli.archive.files"
 local folders = require "moonclave.folders"
 local program = require "moonclave.program"
 local replicas = require "moonclave.replica"
 local storages = require "moonclave.cli.archive.storage"
+local temporary_rows = require "moonclave.cli.export.rows"
 
 local M = {}
 
@@ -108,9 +110,15 @@ local function replay(terminal, kept, base, to, folder)
     message = later and files.gap(moment.index + 1, later.index) or "the archive ends before that moment" }
 end
 
+local function has_bytes(path)
+  local file <close> = io.open(path, "rb")
+  return file and file:read(0) ~= nil
+end
+
 -- Writes the backup of a moment into a temporary folder, and returns its path. If the archive lacks that moment, the
 -- error says why, and which moments it has instead.
-function M.make_backup(terminal, kept, to, folder)
+-- With `verifies`, SQLite checks the tables.
+function M.make_backup(terminal, kept, to, folder, verifies)
   local path, tables = folder .. "/backup", folder .. "/tables.db"
   program.protect_output(path, tables, tables .. "-wal", tables .. "-shm", folder,
     kept.storage.via and kept.storage.scratch .. "/fetched", kept.storage.via and kept.storage.scratch)
@@ -126,6 +134,7 @@ function M.make_backup(terminal, kept, to, folder)
   local file <close> = storages.create(path)
   storages.written(path, base.replica:write_backup(file, base.cluster, tables))
   storages.written(path, file:flush())
+  if verifies and has_bytes(tables) then backups.check_tables(kept.storage.place, folder) end
   os.remove(tables)
   base.replica = nil
   collectgarbage()
@@ -136,7 +145,11 @@ end
 
 local function check_snapshot(terminal, kept, file)
   local reader <close> = archive.reader()
-  local base = kept:read_snapshot(terminal, file, reader, function() end)
+  local copy <close> = temporary_rows.new "-"
+  local base = kept:read_snapshot(terminal, file, reader, function(_, rows)
+    if rows ~= "" then copy:feed(rows) end
+  end)
+  if copy.folder then backups.check_tables(kept.storage:path(file.name), copy.folder) end
   base.time_ms, base.rewind_ms = file.time_ms, reader:system().rewind_ms
   return base
 end

@@ -186,7 +186,7 @@ end
 -- Makes the backup of the moment that --to names. Returns its path, which is in the temporary folder.
 local function make_moment(options, cluster, temporary)
   local kept <close> = files.open(options[1], options.via)
-  return moments.make_backup(cluster, kept, options.moment, temporary.path)
+  return moments.make_backup(cluster, kept, options.moment, temporary.path, options.verify)
 end
 
 -- Does --verify or --output for an archive.
