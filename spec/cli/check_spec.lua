@@ -58,7 +58,7 @@ describe("moonclave check", function()
       assert.equal(1, code, statement)
       assert.matches("app/fsm.lua:2: sql.queries.q: " .. text, line, 1, true)
     end
-    for _, statement in ipairs { "SELECT k FROM t WHERE v = :v ORDER BY k LIMIT 1", "SELECT count(*) FROM t",
+    for _, statement in ipairs { "SELECT k FROM t WHERE v = 1 ORDER BY k LIMIT 1", "SELECT count(*) FROM t",
       "SELECT k FROM t ORDER BY v LIMIT 1" } do
       local code, line = findings(statement)
       assert.equal(0, code)
