@@ -310,8 +310,8 @@ describe("a cluster's state", function()
     assert.equal(wanted .. "\ntrue", eval "json(state.items), state.items.a == null")
     local shown = "{ a = null, b = { c = null, d = { 1, null } } }"
     assert.equal(shown, eval "state.items")
-    assert.equal("nil\n" .. shown .. "\n",
-      shell.must("'%s' repl '%s' -e 'nil, state.items'", shell.program, c.nodes.n1.data))
+    assert.equal("nil\nnull\nnull\n" .. shown .. "\n",
+      shell.must("'%s' repl '%s' -e 'nil, null, state.items.a, state.items'", shell.program, c.nodes.n1.data))
   end)
 
   it("is tried by a deploy with the nulls that its commands had", function()

@@ -483,6 +483,8 @@ static void write_result(struct console *console, lua_State *from, int first, st
     struct mp_map map = mp_map_begin(out);
     mp_put_u64(&map, "count", (uint64_t)count);
     mp_put_boolean(&map, "cut", result.cut || console->output_cut);
+    mp_write_array(mp_put(&map, "nils"), (uint32_t)count);
+    for (int i = 0; i < count; i++) mp_write_boolean(out, lua_isnil(from, first + i));
     mp_write_string(mp_put(&map, "output"), buffer_slice(&console->output));
     mp_write_raw(mp_put(&map, "values"), buffer_slice(&values));
     buffer_deinit(&values);

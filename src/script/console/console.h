@@ -36,8 +36,8 @@ void console_free(struct console *console);                     /* Ends any eval
  * the line and the reason. */
 enum error_code console_begin(struct console *console, struct slice source, struct error *error);
 /* Runs for about slice_us, and returns true if there is more to run. Otherwise *code is SCRIPT, with the line and the
- * reason; or it is OK, and `out` gets {"count": how many values, "cut": is something left out, "output": the printed
- * text, "values": [...]}. */
+ * reason; or it is OK, and `out` gets {"count": how many values, "cut": is something left out, "nils": for each
+ * value, is it nil rather than null, "output": the printed text, "values": [...]}. */
 bool console_step(struct console *console, unsigned slice_us, struct buffer *out, enum error_code *code,
                   struct error *error);
 void console_cancel(struct console *console); /* Makes the next step end the evaluation. */

@@ -225,7 +225,7 @@ function session:inside(text)
   if result.cut and must_be_whole then raise { code = "too_large", message = CUT } end
   if result.cut then self.was_cut = true end
   for i = 1, result.count do
-    if result.values[i] == channel.null then result.values[i] = nil end -- msgpack has one value for both
+    if result.nils[i] then result.values[i] = nil end -- msgpack has one value for nil and null
   end
   return table.unpack(result.values, 1, result.count)
 end
