@@ -316,6 +316,20 @@ describe("undos", function()
     app:assert_no_calls()
   end)
 
+  it("include that of a call under way, if commands stand between the two", function()
+    for _, charge in ipairs { 'flow:call "charge"', 'flow:all { function() flow:call "charge" end }' } do
+      local app = main(charge .. [[
+        flow:command("note", { text = "paid" })
+        flow:undo("note", { text = "refunded" })
+        flow:command("note", { text = "sold" })]])
+      app:start "w"
+      local call = app:take "charge"[1]
+      app:must("flows.cancel", { id = "w" })
+      app:answer(call, {})
+      assert.same({ "cancelled", "paid refunded" }, { app:get "w".status, app:notes() })
+    end
+  end)
+
   it("park the workflow if one fails, until it is retried or skipped", function()
     local app = charged()
     app:must("flows.cancel", { id = "w" })

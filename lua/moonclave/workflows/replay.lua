@@ -3,7 +3,8 @@
 -- A step that is done answers from the journal. Any other step stops the function, or its branch.
 --
 -- A *pass* is one run of the function. A *dry* pass changes nothing. A pass or a branch that *drains* has been called
--- off: it goes on only to register the undos of what has happened.
+-- off: it goes on only to register the undos of what has happened. It runs commands only while it `seeks_undo`, which
+-- is from the result of a call to the next undo.
 local calls = require "moonclave.workflows.calls"
 local journal = require "moonclave.workflows.journal"
 local options = require "moonclave.workflows.options"
@@ -77,7 +78,7 @@ local function next_step(flow, kind, name)
     if pass.lines then pass.lines[place] = pass.line end
     return pass, step, false
   end
-  if pass.dry or pass.draining and not WHILE_DRAINING[kind] then stop(pass) end
+  if pass.dry or pass.draining and not (WHILE_DRAINING[kind] or kind == "command" and pass.seeks_undo) then stop(pass) end
   if #pass.steps >= pass.world.options.steps_max then
     bug(pass, "the workflow has more than %d steps: call flow:restart in its loop, or raise the option steps_max",
       #pass.steps)
@@ -169,6 +170,7 @@ end
 
 function Flow:undo(name, input, given)
   local pass, step, is_new = named_step(self, "undo", name)
+  pass.seeks_undo = false
   if not is_new then return end
   step.input = encode(pass, step, "input", input)
   if pass.world.ctx.has(name) ~= "command" then step.options = values.encode(check_options(pass, step, given)) end
@@ -181,6 +183,7 @@ function Flow:call(name, input, given)
   if is_new then
     calls.add(pass.world, pass.run, step, encode(pass, step, "input", input), check_options(pass, step, given))
   end
+  pass.seeks_undo = not step.error
   return outcome(pass, step)
 end
 
@@ -230,13 +233,14 @@ local function run_branches(pass, step, branches, decides, force)
   if not is_function_list(branches) then
     bug(pass, "flow:%s takes one list of functions, without names or gaps: { function() ... end, ... }", step.kind)
   end
-  local branch, position, draining = pass.branch, pass.position, pass.draining
+  local branch, position, draining, seeks_undo = pass.branch, pass.position, pass.draining, false
   local results, returned, decision = {}, 0, nil
   for i = 1, #branches do
-    pass.branch, pass.position = ("%s.%d."):format(step.place, i), 0
+    pass.branch, pass.position, pass.seeks_undo = ("%s.%d."):format(step.place, i), 0, false
     pass.draining = draining or (step.decided or i) ~= i
     local ended, result = attempt(pass, branches[i])
     if pass.bug then stop(pass) end
+    seeks_undo = seeks_undo or ended and pass.seeks_undo
     results[i], returned = result, returned + (ended and 1 or 0)
     if not step.decided and decides(ended) and not pass.dry then
       step.decided = i
@@ -244,7 +248,7 @@ local function run_branches(pass, step, branches, decides, force)
     end
     if step.decided == i then decision = ended end
   end
-  pass.branch, pass.position, pass.draining = branch, position, draining
+  pass.branch, pass.position, pass.draining, pass.seeks_undo = branch, position, draining, seeks_undo
   if step.decided and not decides(decision) then
     bug(pass, "branch %d of step %s had ended it, and does not now", step.decided, step.place)
   end
