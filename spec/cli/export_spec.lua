@@ -29,7 +29,8 @@ function fsm.commands.large(state)
   for i = 1, 20000 do long[i] = i * 1000 end
   state.large = { deep = deep, plain = plain, long = long, text = ("\255x"):rep(150000) }
 end
-function fsm.commands.remind(_, _, ctx) return ctx.after(86400000, "wipe") end
+function fsm.commands.remind(_, c, ctx) return ctx.after(86400000, c.command or "wipe") end
+fsm.commands["items.wake"] = function() end
 function fsm.commands.forget(_, c, ctx) ctx.cancel(c.timer) end
 function fsm.commands.append(state)
   table.insert(state.later, 1)
@@ -147,6 +148,17 @@ describe("a cluster's state", function()
     must(import(lines, "--without-timers"))
     assert.equal("0", eval "count(state.items)")
     must(import(lines, "--table=items"))
+  end)
+
+  it("keeps the table of a module from losing its timers", function()
+    eval "fill{ count = 1 }"
+    local timer = eval 'remind{ command = "items.wake" }'
+    local whole, part = must(run "export"), must(run("export", "--table=items"))
+    eval(("forget{ timer = %s }"):format(timer))
+    assert.matches("pending timers %(1%)", complaint(1, import(whole, "--table=items")))
+    assert.matches("pending timers %(1%)", complaint(1, import(part, "--table=items")))
+    assert.matches("pending timers %(1%)", complaint(1, import(part)))
+    must(import(part, "--without-timers"))
   end)
 
   it("is exported and imported one table at a time", function()

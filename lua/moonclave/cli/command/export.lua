@@ -85,14 +85,16 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
     if options.table and counts.value == 0 and not names[1] then
       fail("not_found", "the state has no %s: `state` at the prompt shows what it has", printer.path(options.keys))
     end
-    local lacking = counts.timers > 0 and not options.table and { timers = counts.timers }
+    local timers, modules, top = counts.timers, counts.module_timers, options.keys[1]
+    if top then timers, modules = modules[top] or 0, { [top] = modules[top] } end
+    local lacking = timers > 0 and { timers = timers, modules = next(modules) and modules }
     write(printer.json { ["end"] = lacking or true } .. "\n")
     file:keep()
     local text = ("%s: index %d, %s, %s, %s%s"):format(path == "-" and "export" or path, about.index,
       plural(counts.value, "value", "values"), plural(counts.expires, "expiry", "expiries"),
       counts.rows and plural(counts.rows, "row", "rows") .. ", " or "", backups.bytes(size))
     if lacking then
-      text = ("%s; not exported: %s"):format(text, plural(counts.timers, "timer", "timers"))
+      text = ("%s; not exported: %s"):format(text, plural(timers, "timer", "timers"))
     end
     if path == "-" then return cluster:print(text) end
     return { index = about.index, values = counts.value, expiries = counts.expires, timers = counts.timers,

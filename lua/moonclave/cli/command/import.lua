@@ -34,6 +34,13 @@ local function is_within(path, keys)
   return true
 end
 
+-- Returns how many timers an export lacks, by its last line: all, or those of the module whose table is `top`.
+local function lost_timers(ending, top)
+  if type(ending) ~= "table" then return nil end
+  if not top then return ending.timers end
+  return type(ending.modules) == "table" and ending.modules[top]
+end
+
 local function end_batch(plan)
   if plan.batch[1] then spooled(plan.spool:write(string.pack("<s4", table.concat(plan.batch)))) end
   plan.batch, plan.batch_bytes = {}, 0
@@ -46,7 +53,7 @@ local function add_line(plan, text)
   if not writes then
     if line.export and plan.is_open then error("an export begins before the previous one has ended", 0) end
     plan.is_open = line.export ~= nil
-    plan.timers = type(line["end"]) == "table" and line["end"].timers or plan.timers
+    plan.timers = lost_timers(line["end"], plan.keys[1]) or plan.timers
     return
   end
   local path, expires = line.path or { line.table }, line.expires
@@ -185,7 +192,7 @@ This needs the role `admin`.
     { "table", "only the lines of this table: items, or dbs[1].keys", value = "PATH" },
     { "from", "begin at this line, to go on with an import that has stopped", value = "LINE", min = 1,
       max = math.maxinteger, default = 1 },
-    { "without-timers", "import a whole state although its pending timers are lost" },
+    { "without-timers", "import a state or a module's table although its pending timers are lost" },
     redis.MODE, redis.DB,
     { "json", "print the answer as JSON; needs --yes" },
     { "timeout", "give up after this long without an answer (60)", value = "SECONDS", min = 1, max = 150,
@@ -211,7 +218,7 @@ This needs the role `admin`.
     if plan.lines == 0 then
       fail("not_found", "%s has no lines to import%s", name, options.table and " into " .. options.table or "")
     end
-    if plan.timers and not (options.table or options.without_timers) then
+    if plan.timers and not options.without_timers then
       fail("bad_request", "%s lacks the pending timers (%s) of its state, so workflows, jobs and schedules would " ..
         "wait for ever. Restore a backup instead, or add --without-timers. Nothing was imported", name, plan.timers)
     end

@@ -12,7 +12,8 @@ local LINE_BYTES = 65536 -- a table with more bytes of msgpack gets a line for e
 local LINE_LEVELS = 6    -- so does one with tags and more levels, since a level can take three of JSON's 24
 local HEAD_BYTES = 9     -- the longest head of a msgpack value
 local LINES_HELD = 1024
-local TIMERS, EXPIRIES, SHIFT = 2, 3, 5 -- parts of the system root (src/script/fsm/timers.c)
+local QUEUE, TIMERS, EXPIRIES, SHIFT = 1, 2, 3, 5 -- parts of the system root (src/script/fsm/timers.c)
+local TIMER_COMMAND_AT = 18 -- the name of a timer's command follows two times and the head of a list
 
 local QUOTE, DOLLAR = byte('"$', 1, 2)
 local UNDECIDED = '{"$table":"undecided"}'
@@ -189,6 +190,16 @@ function writer:find(path, depth)
   end
 end
 
+-- Reads an item of the queue, and counts it if it is the timer of a module.
+function writer:queue_item()
+  self:skip(1)
+  local kind, timer = self:next()
+  if kind ~= "string" then return end
+  local _, size, at = head(timer, TIMER_COMMAND_AT)
+  local module, counts = sub(timer, at, at + size - 1):match "^([%w_]+)%.", self.counts.module_timers
+  if module then counts[module] = (counts[module] or 0) + 1 end
+end
+
 -- The times of the expiries depend on the shift, which follows them. So they wait in a temporary file.
 function writer:system_root()
   local function check(done, why) return done or fail("io_error", "a temporary file cannot be written: %s", why) end
@@ -198,7 +209,8 @@ function writer:system_root()
     local kind, count = self:next()
     if part == TIMERS then self.counts.timers = count end
     if part == SHIFT then shift = count end
-    if part ~= EXPIRIES and kind == "map" then self:skip(2 * count) end
+    if part ~= QUEUE and part ~= EXPIRIES and kind == "map" then self:skip(2 * count) end
+    for _ = 1, part == QUEUE and count or 0 do self:queue_item() end
     for _ = 1, part == EXPIRIES and count or 0 do
       local keys, path, at = select(2, self:next()), "", 1
       while at <= #keys do
@@ -228,12 +240,12 @@ function writer:run()
   self:flush()
 end
 
--- Returns a function that takes the data piece by piece, and nil at its end; and the counts { value, expires, timers },
--- which are complete then. The first two count lines. `keys` is the path of the table to write, and write(text) gets
--- the lines.
+-- Returns a function that takes the data piece by piece, and nil at its end; and the counts { value, expires, timers,
+-- module_timers }, which are complete then. The first two count lines, and the last is by the name of the module.
+-- `keys` is the path of the table to write, and write(text) gets the lines.
 function M.new(keys, write)
   local self = setmetatable({ bytes = "", at = 1, wanted = {}, lines = {}, write = write,
-    counts = { value = 0, expires = 0, timers = 0 } }, writer)
+    counts = { value = 0, expires = 0, timers = 0, module_timers = {} } }, writer)
   for i, key in ipairs(keys) do self.wanted[i] = to_json(pack(key), 1, math.maxinteger) end
   local thread = coroutine.create(writer.run)
   local function feed(piece)
