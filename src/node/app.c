@@ -12,7 +12,9 @@
 
 static void log_script_line(void *component, const char *text)
 {
-    log_write(LOG_LEVEL_INFO, component, "%s", text);
+    static const char mark[] = "warning: ";
+    const size_t marked = strncmp(text, mark, strlen(mark)) == 0 ? strlen(mark) : 0;
+    log_write(marked ? LOG_LEVEL_WARN : LOG_LEVEL_INFO, component, "%s", text + marked);
 }
 
 /* ---- opening and loading ---- */

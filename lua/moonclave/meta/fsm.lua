@@ -284,5 +284,6 @@ function expires(table, key) end
 
 ---Writes a line to the log of each node, with the values separated by spaces. `print` does the same. A table is written
 ---as Lua, up to 50 entries, 5 levels and 100 bytes of each string in it. That takes steps, whatever the log's level.
+---A line that begins with `warning: ` has the level WARN, and any other has INFO.
 ---@param ... any
 function log(...) end

@@ -57,7 +57,7 @@ function M.park(world, run, bug)
   run = move(world.state, run, "parked")
   run.problem, run.failed_step = values.cut(failures.message(bug.message)), bug.step
   run.traceback = failures.positions(bug.traceback, true)
-  log(("the workflow %s (%s) is parked: %s"):format(run.id, run.name, bug.detail or run.problem))
+  log(("warning: the workflow %s (%s) is parked: %s"):format(run.id, run.name, bug.detail or run.problem))
   return run
 end
 
