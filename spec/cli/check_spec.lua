@@ -40,6 +40,15 @@ describe("moonclave check", function()
     assert.equal(1, #select(2, check({ ["fsm.lua"] = app:format "moonclave.object {}" }, "--entries 20")))
   end)
 
+  it("notes a mistyped action, but not one whose worker may be elsewhere", function()
+    local fsm = require "workflows.support".source 'function flows.define.a(f) f:call "mail"\nf:call("charge") end'
+    local api = "local api = { actions = {} } function api.actions.%s() end return api"
+    local code, lines = check { ["fsm.lua"] = fsm, ["api.lua"] = api:format "chrage" }
+    assert.same({ 0, 2, "app/fsm.lua:2: note: api.actions has no `charge`, and nothing calls its `chrage`: correct " ..
+      "the name [action]" }, { code, #lines, lines[1] })
+    assert.equal(1, #select(2, check { ["fsm.lua"] = fsm, ["api.lua"] = api:format "charge" }))
+  end)
+
   it("refuses a SELECT that is not valid, and notes one that scans a whole table", function()
     local ARGUMENTS = '{ q = { index = "integer", number = "integer", at = "integer", keys = "string" } }'
     local function findings(statement, arguments)

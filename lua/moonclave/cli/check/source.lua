@@ -74,6 +74,40 @@ function M.finding_of(file, rule, text)
   return { file = at or file, line = math.tointeger(line) or 0, rule = rule, text = what or tostring(text) }
 end
 
+-- Returns the set of the names that the source of the API's files gives to actions.
+local function actions_of(files, of_api)
+  local actions = {}
+  for path in pairs(of_api) do
+    for name in files[path]:gmatch "%f[%w_]actions%.([%w_]+)" do actions[name] = true end
+    for fields in files[path]:gmatch "%f[%w_]actions%s*=%s*(%b{})" do
+      for name in fields:gmatch "([%w_]+)%s*=%s*function" do actions[name] = true end
+    end
+  end
+  return actions
+end
+
+-- An action that api.lua lacks may have a worker elsewhere. So it is noted only if api.lua has one with a similar name
+-- that no workflow calls.
+local function check_actions(files, of_fsm, of_api, findings)
+  local actions, unused, lacking = actions_of(files, of_api), actions_of(files, of_api), {}
+  for _, path in ipairs(names.of(of_fsm)) do
+    for at, method, name in files[path]:gmatch "():(%l+)[%s(]*[\"']([%w_]+)[\"']" do
+      if method == "call" or method == "undo" then
+        unused[name] = nil
+        if not actions[name] then lacking[#lacking + 1] = { path = path, at = at, name = name } end
+      end
+    end
+  end
+  for _, call in ipairs(next(unused) and lacking or {}) do
+    local similar = require "moonclave.program".nearest(call.name, names.of(unused))
+    if similar then
+      local _, breaks = files[call.path]:sub(1, call.at):gsub("\n", "")
+      findings[#findings + 1] = { file = call.path, line = breaks + 1, rule = "action", note = true,
+        text = ("api.actions has no `%s`, and nothing calls its `%s`: correct the name"):format(call.name, similar) }
+    end
+  end
+end
+
 -- Adds the findings in `files`, which maps paths to contents. Returns false if a file does not compile.
 function M.check(files, findings)
   files = M.own_files(files)
@@ -91,6 +125,7 @@ function M.check(files, findings)
       table.move(found, 1, #found, #findings + 1, findings)
     end
   end
+  check_actions(files, of_fsm, of_api, findings)
   return compiles
 end
 
