@@ -15,8 +15,16 @@ describe("an app with workflows and users", function()
     start_with [[api.authenticate = require "moonclave.jwt".verifier { secret = ("k"):rep(32) }]]
   end)
 
+  it("has moonclave.crypto there", function()
+    start_with [[
+      local crypto = require "moonclave.crypto"
+      assert(crypto.hex(crypto.hmac("key", "text")):find "^6afa9046a9579cad143a384c")
+      assert(crypto.hex(crypto.hmac(("k"):rep(65), "text")):find "^5b69580123e3d7e788b7e835")
+      assert(#crypto.sha256 "x" == 32 and not crypto.equal(crypto.token(), crypto.token()))]]
+  end)
+
   it("is told which function the simulator lacks", function()
-    assert.error_matches(function() start_with 'require "moonclave.crypto".sha256 "x"' end,
-      "api.lua calls moonclave.crypto.sha256, which the simulator lacks")
+    assert.error_matches(function() start_with 'require "moonclave.jwt".sign {}' end,
+      "api.lua calls moonclave.jwt.sign, which the simulator lacks")
   end)
 end)

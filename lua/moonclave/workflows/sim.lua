@@ -6,6 +6,7 @@ local journal = require "moonclave.workflows.journal"
 local json = require "moonclave.json"
 local names = require "moonclave.sim.names"
 local run_action = require "moonclave.workflows.action"
+local sha256 = require "moonclave.sha256"
 local values = require "moonclave.workflows.values"
 
 local SETTINGS = { "actions", "ended", "http", "signals", "start" }
@@ -13,6 +14,14 @@ local LATE, DIES, UNANSWERED, REPEATED = 0.2, 0.05, 0.1, 0.2 -- the shares of wh
 local HTTP_LOST = 0.05                                       -- of the requests, and again of the responses
 
 -- ---- api.lua, with sim.lua's `http` as the world outside ----
+
+-- Runs a file of moonclave/api, which takes the node's functions as its arguments.
+local function api_module(name, ...)
+  for _, search in ipairs(package.searchers) do
+    local chunk = search("moonclave.api." .. name)
+    if type(chunk) == "function" then return chunk(...) end
+  end
+end
 
 local function http_module(http)
   local function lossy(call)
@@ -24,13 +33,27 @@ local function http_module(http)
     local value, why = json.decode(response.body)
     return value, why and { message = why }
   end
-  for _, search in ipairs(package.searchers) do
-    local chunk = search "moonclave.api.http"
-    if type(chunk) == "function" then
-      return chunk(function(options) return (fronts.fetch(lossy, options)) end, body_of,
-        function(err) return ("%s: %s"):format(err.code, err.message) end)
-    end
+  return api_module("http", function(options) return (fronts.fetch(lossy, options)) end, body_of,
+    function(err) return ("%s: %s"):format(err.code, err.message) end)
+end
+
+-- RFC 2104.
+local function hmac(key, text)
+  local block = ("c64"):pack(#key > 64 and sha256.digest(key) or key)
+  local function masked(mask) return (block:gsub(".", function(byte) return string.char(byte:byte() ~ mask) end)) end
+  return sha256.digest(masked(0x5c) .. sha256.digest(masked(0x36) .. text))
+end
+
+-- The random bytes are the same in each run, so that a seed can be repeated.
+local function crypto_module(missing)
+  local last = ""
+  local function next_byte()
+    last = sha256.digest(last)
+    return last:sub(1, 1)
   end
+  return api_module("crypto", { hmac = hmac, equal = rawequal,
+    random = function(size) return (("."):rep(size):gsub(".", next_byte)) end,
+    scrypt = function() missing "a password function of moonclave.crypto" end })
 end
 
 -- Returns api.actions. `missing(name)` is called if api.lua uses what only a node has.
@@ -38,10 +61,9 @@ local function actions_of_api(http, missing)
   local function absent(name)
     return setmetatable({}, { __index = function(_, field) return function() missing(name .. "." .. field) end end })
   end
-  local path, loaded = package.path, { ["moonclave.http"] = http_module(http) }
-  for _, name in ipairs { "moonclave.cluster", "moonclave.crypto", "moonclave.jwt", "luv" } do
-    loaded[name] = absent(name)
-  end
+  local path = package.path
+  local loaded = { ["moonclave.http"] = http_module(http), ["moonclave.crypto"] = crypto_module(missing) }
+  for _, name in ipairs { "moonclave.cluster", "moonclave.jwt", "luv" } do loaded[name] = absent(name) end
   loaded["moonclave.jwt"].verifier = function() return absent "api".authenticate end -- It is called during loading.
   local function same(value) return value or {} end
   local globals = setmetatable({ null = json.decode "null", sleep = same, print = same,
