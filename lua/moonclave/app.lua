@@ -31,11 +31,14 @@ local function run(body, state, arguments, ctx)
   return result
 end
 
+-- The debugger stops at this function, and finds it by its name.
+local function failure_of(message, traceback) return { failure = message, traceback = traceback } end
+
 -- This handler runs before the call is undone, so the error may still refer to what the call has changed.
 local function caught(err)
   local is_table = type(err) == "table"
   if is_table and (type(err.code) == "string" or type(err.status) == "number") then return refusal_of(err) end
-  return { failure = tostring(is_table and err.message or err), traceback = debug.traceback(nil, 2) }
+  return failure_of(tostring(is_table and err.message or err), debug.traceback(nil, 2))
 end
 
 local function raise_failure(result, err, has_failed)

@@ -12,7 +12,7 @@
  *                                     timers = list of { answer, body = { name, argument }, code, due, late_ms,
  *                                     timer }, logged = list of the lines of log(...), rows = list of the changes of
  *                                     SQL tables (base/types/rows.h), schema = theirs before the entry, or nil }
- *   replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code, answer, logged }.
+ *   replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code, answer, logged, selects }.
  *   replica:upgrade(bundle) -> from, to    Switches to another app, and ignores later DEPLOYs. Needs an app.
  *   replica:get(keys) -> value;  replica:hash() -> 16 hexadecimal digits
  *
@@ -263,6 +263,7 @@ static int query(lua_State *L)
     buffer_clear(&replica->logged);
     lua_newtable(L);
     set_text(L, "code", error_name(replica->host->machine.query(replica->fsm, check_slice(L, 2), &reply)));
+    if (replica->host->machine.selects(replica->fsm)) set_boolean(L, "selects", true);
     set_data(L, "answer", buffer_slice(&reply));
     set_list(L, "logged", &replica->logged);
     buffer_deinit(&reply);

@@ -13,10 +13,19 @@ M.__index = M
 local PROMPT = "debug> "
 local AROUND, FRAMES_MAX = 5, 40 -- `list` shows so many lines on each side, and `backtrace` so many frames
 
+-- The *engine* is the code that calls modules and runs workflows. It catches the app's bugs, and passes each to one of
+-- these functions. The expression gives the message there.
+local CATCHERS = { failure_of = "message", note_bug = "not pass.bug and message" }
+
+local function is_engine(frame)
+  local name = frame.fn.file.path:match "^lua_modules/.*/moonclave/([%w_]+)"
+  return name == "app" or name == "failures" or name == "workflows"
+end
+
 local function say(format, ...) io.stdout:write(format:format(...), "\n") end
 
 -- `stops` says at which lines the call stops, other than at breakpoints: true for all, or a set of frames, or false.
--- `has_run` says whether any call has begun, and `failed` whether a command from a pipe was wrong.
+-- `has_run` says whether any call has stopped, and `failed` whether a command from a pipe was wrong.
 function M.new()
   return setmetatable({ stops = true, breakpoints = {}, inputs = {}, is_terminal = tty.isatty(0) and tty.isatty(1) }, M)
 end
@@ -278,23 +287,32 @@ function M:begin(kind, name, files)
   if not self.index or self.has_quit then return false end
   self.title = kind == "load" and "the app loads" or kind == "migrate" and kind or kind .. " " .. name
   self.files, self.stops = files, self.stops and true
-  if not self.has_run and self.is_terminal then say "-- `help` lists the commands, and Ctrl-D ends this prompt" end
-  self.has_run = true
   return true
 end
 
 -- Names the call, before the first text about it.
 function M:announce(text)
+  if not self.has_run and self.is_terminal then say "-- `help` lists the commands, and Ctrl-D ends this prompt" end
+  self.has_run = true
   if self.title then say("-- %s", self.title) end
   if text then say("-- %s", text) end
   self.title = nil
 end
 
+-- Stops at a bug that the engine has caught, in the innermost function of the app.
+function M:caught(frame)
+  local fine, values = pcall(look.evaluate, frame, CATCHERS[frame.fn.name])
+  if not fine then return self:report(values) end
+  while frame and is_engine(frame) do frame = frame.caller end
+  if values[1] then self:error(frame, values[1]) end
+end
+
 function M:line(frame)
   if self.has_quit or not frame.fn.file.text then return end
   local number = self:breakpoint_at(frame)
+  if CATCHERS[frame.fn.name] and not frame.has_begun and is_engine(frame) then self:caught(frame) end
   frame.has_begun = true
-  if number or self.stops == true or self.stops and self.stops[frame] then
+  if number or (self.stops == true or self.stops and self.stops[frame]) and not is_engine(frame) then
     self:announce(number and "breakpoint " .. number)
     self:stop(frame)
   end

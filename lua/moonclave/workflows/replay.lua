@@ -24,6 +24,7 @@ local function stop(pass)
   moonclave.stop()
 end
 
+-- The debugger stops at this function, and finds it by its name.
 local function note_bug(pass, message, traceback)
   pass.bug = pass.bug or { message = message, traceback = traceback or debug.traceback() }
 end

@@ -350,6 +350,9 @@ function Run:ask(index)
   if self.next then self:migrate(index) end
   local outcome = self:call(self.next or self.real, "query", self.query, index)
   if outcome.code == "no_such_command" then fail("not_found", "--query: %s", outcome.answer.message) end
+  if outcome.selects then
+    fail("bad_request", "--query: this query is a SELECT, and a replay has no SQL tables: ask a running node")
+  end
   if self.options.json then return io.write(printer.json(outcome), "\n") end
   print_logged(outcome, "log")
   io.write("    => ", self:answer(outcome), "\n")
