@@ -79,7 +79,9 @@ local function next_step(flow, kind, name)
     if pass.lines then pass.lines[place] = pass.line end
     return pass, step, false
   end
-  if pass.dry or pass.draining and not (WHILE_DRAINING[kind] or kind == "command" and pass.seeks_undo) then stop(pass) end
+  if pass.dry or pass.draining and not (WHILE_DRAINING[kind] or kind == "command" and pass.seeks_undo) then
+    stop(pass)
+  end
   if #pass.steps >= pass.world.options.steps_max then
     bug(pass, "the workflow has more than %d steps: call flow:restart in its loop, or raise the option steps_max",
       #pass.steps)
