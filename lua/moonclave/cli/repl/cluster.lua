@@ -350,6 +350,15 @@ local function shared(env, name, kind, builtin)
   end
 end
 
+-- Returns an empty table for the functions of a module. A node does not list the internal ones.
+local function module_table(module)
+  return setmetatable({}, { __index = function(_, own)
+    if type(own) ~= "string" then return nil end
+    fail("usage", '%s.%s does not exist, or is internal to the app: help "%s" lists what clients can call', module, own,
+      module)
+  end })
+end
+
 -- Lets a module's `locks.take` be written as such, as `command.locks.take` and as `query.locks.holder`. If the module's
 -- name is not free, it is noted in session.shadowed.
 local function install_modules(session, env, app)
@@ -358,7 +367,8 @@ local function install_modules(session, env, app)
     for _, name in ipairs(kind == "query" and app.queries or app.commands) do
       local module, own = name:match "^([%a_][%w_]*)%.(.+)$"
       if module and not session.app_names[module] then
-        modules[module], env[kind][module] = modules[module] or {}, env[kind][module] or {}
+        modules[module] = modules[module] or module_table(module)
+        env[kind][module] = env[kind][module] or module_table(module)
         modules[module][own], env[kind][module][own] = env[kind][name], env[kind][name]
         if session.reserved[module] then session.shadowed[name] = kind end
       end
