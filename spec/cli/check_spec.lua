@@ -312,6 +312,14 @@ return { commands = { visit = function(state, _, ctx) state[ctx.user.id] = true 
     assert.matches("nil value %(field .user.%)", expect.exit(1, check(files, "--entries 60"))[1])
   end)
 
+  it("names the code of a refusal that has no message", function()
+    local fsm = 'return { commands = { a = function() end }, queries = { q = function() error { code = "%s" } end } }'
+    for _, code in ipairs { "forbidden", "bad_request" } do
+      assert.matches("every query q is refused, 9 of 9: " .. code,
+        expect.exit(0, check({ ["fsm.lua"] = fsm:format(code) }, "--entries 9"))[1])
+    end
+  end)
+
   it("names what fails every time: that was not checked", function()
     local fsm = [[
 local fsm = { commands = {}, queries = {}, arguments = { add = { by = "integer" } } }

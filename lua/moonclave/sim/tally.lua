@@ -5,6 +5,7 @@ local errors = require "moonclave.client.errors"
 local M = {}
 
 local TRIES_MIN = 5 -- tries, before "every time" means anything
+local NO_MESSAGE = "the state machine refused the command" -- the host adds this to an error that has no message
 local RAISED = { command_failed = true, bad_request = true }
 
 ---@class moonclave.sim.tried
@@ -30,7 +31,7 @@ function M.note(tally, kind, name, err)
   elseif RAISED[err.code] and err.rejected == nil then
     one.raised = one.raised or tostring(err.message or err.code)
   else
-    one.refused = one.refused or tostring(err.message or err.code)
+    one.refused = one.refused or tostring(err.message ~= NO_MESSAGE and err.message or err.code)
   end
   local status = err and err.status
   if status ~= nil and not (math.type(status) == "integer" and status >= 400 and status <= 599) then

@@ -63,6 +63,7 @@ end
 local function note(tally, kind, name, code, reply)
   local err = code ~= "ok" and { code = code, message = type(reply) == "table" and reply.message or tostring(reply),
     rejected = code == "rejected" or nil, status = type(reply) == "table" and reply.status or nil } or nil
+  if code == "rejected" and type(reply) == "table" then err.code = reply.code or code end
   tallies.note(tally, kind, name, err)
 end
 

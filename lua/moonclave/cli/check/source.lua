@@ -91,10 +91,14 @@ end
 local function check_actions(files, of_fsm, of_api, findings)
   local actions, unused, lacking = actions_of(files, of_api), actions_of(files, of_api), {}
   for _, path in ipairs(names.of(of_fsm)) do
-    for at, method, name in files[path]:gmatch "():(%l+)[%s(]*[\"']([%w_]+)[\"']" do
+    local text = files[path]
+    local is_checked = not text:find "check: ignore file"
+    for at, method, name in text:gmatch "():(%l+)[%s(]*[\"']([%w_]+)[\"']" do
       if method == "call" or method == "undo" then
         unused[name] = nil
-        if not actions[name] then lacking[#lacking + 1] = { path = path, at = at, name = name } end
+        if is_checked and not actions[name] and not text:find("^[^\n]*check: ignore", at) then
+          lacking[#lacking + 1] = { path = path, at = at, name = name }
+        end
       end
     end
   end

@@ -14,6 +14,7 @@ what to do about it:
   syntax, loading, sim.lua, raises   code that does not compile or load; errors raised by commands of sim.lua
   never done    a command or query that always fails
   status        an HTTP status of an error that is not a number from 400 to 599
+  action        a workflow's call whose name differs slightly from one in api.actions
   json type     a result that is a JSON array in one call and an object in another
   unread        a field of fsm.lua or api.lua that nodes do not use
   diverges      machines that disagree
