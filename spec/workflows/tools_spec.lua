@@ -34,6 +34,7 @@ describe("a node with parked workflows", function()
       c = cluster.started { nodes = 1, app = folder, redis = true }
       c:http("n1", "POST", "/v1/command/flows.start", '{"id":"a","name":"main","input":{"n":42}}')
       c:http("n1", "POST", "/v1/command/flows.start", '{"id":"b","name":"main","input":{"m":43}}')
+      cluster.eventually("api.lua is loaded", function() return c:log "n1":find "the app is loaded" end)
     end)
   end)
 
@@ -57,6 +58,12 @@ describe("a node with parked workflows", function()
 
   cluster.it("cannot replay a SELECT", function()
     has(expect.exit(1, cluster.moonclave("inspect", "replay", "--addr", c:address "n1", "--query=ids")), "is a SELECT")
+  end)
+
+  cluster.it("explains an internal command at the prompt", function()
+    local function repl(text) return cluster.moonclave("repl", c:address "n1", "-e", text) end
+    has(expect.exit(1, repl "quota.take{}"), "quota.take does not exist, or is internal")
+    for _, text in ipairs { 'help "quota"', "quota", "query" } do has(expect.exit(0, repl(text)), "used") end
   end)
 
   cluster.it("refuses the internal commands of modules over RPC and the Redis port", function()

@@ -49,8 +49,9 @@ static bool admits(struct redis_call *call, enum role needed, struct slice name)
     struct redis_client *client = call->client;
     const struct access *access = &client->base.principal.access;
     struct error error;
-    if (access->role >= ROLE_ADMIN && access->until_s == 0 && !client->base.reserved) return true;
-    enum error_code code = connection_admit(&client->base, NULL, needed, call->words[0], &error);
+    bool is_admitted = access->role >= ROLE_ADMIN && access->until_s == 0 && !client->base.reserved;
+    enum error_code code =
+        is_admitted ? ERROR_OK : connection_admit(&client->base, NULL, needed, call->words[0], &error);
     if (code == ERROR_OK && name.size > 0) code = connection_may_name(&client->base, name, &error);
     if (code == ERROR_UNAVAILABLE)
         redis_await(call);
