@@ -70,6 +70,7 @@ enum error_code store_file_read(struct store_file *file, uint64_t at, void *data
 enum error_code store_file_write(struct store_file *file, uint64_t at, const void *data, size_t size,
                                  struct error *error);
 enum error_code store_file_sync(struct store_file *file, struct error *error);
+/* On a real disk, SQLite reports an empty file as missing. */
 enum error_code store_file_exists(sqlite3_vfs *vfs, const char *name, bool *exists, struct error *error);
 enum error_code store_file_delete(sqlite3_vfs *vfs, const char *name, struct error *error);
 /* UNAVAILABLE: another process, or another store in this process, holds the lock. */

@@ -325,6 +325,32 @@ describe("the file of the SQL tables #extra", function()
     assert.is_true(size > 32 << 20 and uv.fs_stat(file .. "-wal").size <= size, size)
   end)
 
+  -- SQLite 3.40.1 reports an empty file as missing (findings/sqlite-empty-file-is-missing.sh).
+  cluster.it("stays in use after its WAL has grown during a backup, and was emptied", function()
+    local c <close> = cluster.new { nodes = 1, flags = FLAGS }
+    local function post(path, body) return c:http("n1", "POST", path .. "?timeout=20", body).body end
+    local function write(megabytes)
+      local count
+      for _ = 1, megabytes do count = post("/v1/command/add", '{"rows":10}') end
+      assert.equal(('[{"n":%s}]'):format(count), post("/v1/sql", '{"sql":"SELECT count(*) AS n FROM entries"}'))
+    end
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, (FSM:gsub("state.count %% 300", "100000")))
+    c:start()
+    write(10)
+    local held = c.folder .. "/held"
+    local backup = cluster.process("sh", { "-c",
+      '"$0" backup - --addr "$1" | { head -c 1; touch "$2"; while test -e "$2"; do sleep 0.1; done; cat; } >"$2.out"',
+      cluster.program, c:address "n1", held }, { log = held .. ".log" })
+    cluster.eventually("the backup begins", function() return uv.fs_stat(held) end)
+    write(40)
+    os.remove(held)
+    cluster.wait(backup)
+    cluster.eventually("an empty WAL", function() return uv.fs_stat(c.nodes.n1.data .. "/tables.db-wal").size == 0 end)
+    write(1)
+    assert.equal(0, moonclave("backup", "--verify", held .. ".out"))
+  end)
+
   cluster.it("is synced in steps, so that no sync holds up the log", function()
     local c <close> = cluster.new { nodes = 1, wrap = function(c, _, program, arguments)
       return "/usr/bin/strace", { "-D", "-f", "-ttt", "-xx", "-s", "0", "-y", "-e", "signal=none", "-e",

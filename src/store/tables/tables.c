@@ -12,8 +12,10 @@
 #include "store/inspect/vfs_overlay.h"
 #include "store/store.h"
 
+#include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
 
@@ -129,6 +131,7 @@ static int checkpoint(struct store_tables *tables, int mode, int wait_ms)
     sqlite3 *db = tables->writer.db;
     sqlite3_busy_timeout(db, tables->options.vfs != NULL ? 0 : wait_ms);
     int result = sqlite3_wal_checkpoint_v2(db, NULL, mode, NULL, NULL);
+    if (result == SQLITE_OK && mode == SQLITE_CHECKPOINT_TRUNCATE) tables->wal_pages = 0;
     tables->tried_pages = result == SQLITE_OK && mode != SQLITE_CHECKPOINT_FULL ? 0 : tables->wal_pages;
     return result;
 }
@@ -252,14 +255,16 @@ static int change_in_steps(struct store_tables *tables, struct tables_position p
 
 /* ---- writing ---- */
 
-/* Writes to a deleted file succeed, and are lost when it is closed. */
+/* Writes to a deleted file succeed, and are lost when it is closed. The WAL may be empty only if this connection has
+ * emptied it. */
 static bool is_in_place(struct store_tables *tables)
 {
     int moved = 0;
-    bool has_wal = true;
+    struct stat wal;
+    if (tables->options.vfs != NULL) return true;
     sqlite3_file_control(tables->writer.db, NULL, SQLITE_FCNTL_HAS_MOVED, &moved);
-    store_file_exists(tables->vfs, sqlite3_filename_wal(tables->names[TABLES_OWN]), &has_wal, NULL);
-    return !moved && (has_wal || tables->options.vfs != NULL);
+    if (stat(sqlite3_filename_wal(tables->names[TABLES_OWN]), &wal) != 0) return !moved && errno != ENOENT;
+    return !moved && (wal.st_size > 0 || tables->wal_pages == 0);
 }
 
 static int commit(struct store_tables *tables, const struct tables_job *job, struct slice changes)
