@@ -142,9 +142,10 @@ end)
 local function replace_follower(cluster)
   local ordinal = (cluster:leader() + 1) % 3
   local old = cluster:pod(ordinal)
-  local function resolve()
-    return cluster:kubectl("exec moonclave-%d -- getent ahostsv4 %s", cluster:leader(),
-      cluster:members(cluster:leader())[ordinal].address:match "[^:]+"):match "%S+"
+  local function resolve() -- DNS also caches that a name did not exist, for example during an earlier replacement.
+    local found, text = cluster:try("exec moonclave-%d -- getent ahostsv4 %s", cluster:leader(),
+      cluster:members(cluster:leader())[ordinal].address:match "[^:]+")
+    return found and text:match "%S+"
   end
   tasks.await("DNS has the pod's address", function() return resolve() == old.ip end)
   cluster:replace(ordinal)
@@ -163,7 +164,7 @@ end
 scenario("dns", "a pod is replaced while DNS has its old address", {}, function(cluster)
   local took_s, stale = replace_follower(cluster)
   if not stale then took_s, stale = replace_follower(cluster) end
-  return ("it followed %.2f s after its start; DNS had the %s address"):format(took_s, stale and "old" or "new")
+  return ("it followed %.2f s after its start; DNS %s the old address"):format(took_s, stale and "had" or "lacked")
 end)
 
 scenario("doctor", "a pod crash-loops on damaged data", {}, function(cluster)
