@@ -61,7 +61,7 @@ end
 -- ---- for workflows ----
 
 ---Returns the key of a step's call. It is also the same if the call is made again after a backup was restored. The
----workflow may then take another way, so the place alone does not identify the action.
+---workflow may then call another action at the same place, so the action's name is a part of the key.
 function M.key(world, run, step)
   return sha256.hex(key(world.ctx.name, run.id, run.started, run.round, step.place, step.name)):sub(1, 32)
 end

@@ -103,7 +103,7 @@ function Archiver:start_snapshot(nodes)
   end)
 end
 
--- A full archive takes no further snapshot, so a shorter retention must take effect without one.
+-- Old files are normally deleted after a new snapshot. A full disk has no room for one, so a failed write deletes them.
 function Archiver:make_room(err)
   if not err or err.code ~= "io_error" or self.made_room or self.child then return end
   self.made_room = not failure_of(delete_old, self)
