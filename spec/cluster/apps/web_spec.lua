@@ -11,6 +11,7 @@ return { commands = { add = function(state) state.n = (state.n or 0) + 1 end },
 
 local API = [[
 local cluster = require "moonclave.cluster"
+if not os.getenv "FROM_ENVIRONMENT" then io.stderr:write "api.lua runs outside a node\n" end
 local at_load = moonclave.secret "FROM_ENVIRONMENT"
 return {
   public = true,
@@ -207,6 +208,7 @@ describe("a web app", function()
     local code, text = operate("restore", backup, "-y")
     assert(os.rename(file .. ".away", file))
     assert.matches("nothing was sent: api.lua: the secret FROM_FILE is missing on n2 ", text)
+    assert.not_matches("runs outside a node", text)
     assert.equal(1, code)
   end)
 

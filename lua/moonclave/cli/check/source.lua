@@ -173,6 +173,20 @@ function M.lines(files)
   return lines
 end
 
+---Returns the names that api.lua and its modules spell out in a list `secrets = { ... }`. None of their code runs.
+---@param bundle string
+---@return string[]
+function M.listed_secrets(bundle)
+  local files, found = fsm.files(bundle), {}
+  for path in pairs(reached(files, "api.lua")) do
+    local code = files[path]:gsub("%-%-%[(=*)%[.-%]%1%]", ""):gsub("%-%-[^\n]*", "")
+    for list in code:gmatch "%f[%w_]secrets%s*=%s*(%b{})" do
+      for name in list:gmatch "[{,]%s*[\"'](%u[%u%d_]*)[\"']%s*%f[,}]" do found[name] = true end
+    end
+  end
+  return names.of(found)
+end
+
 ---Loads api.lua, with its start(config), and policy.lua, each in the VM that runs it on a node.
 ---@param bundle string
 ---@param config string      msgpack

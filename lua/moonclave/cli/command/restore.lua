@@ -11,6 +11,7 @@ local moments = require "moonclave.cli.archive.moments"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 local scripts = require "moonclave.cli.deploy.scripts"
+local source = require "moonclave.cli.check.source"
 local storages = require "moonclave.cli.archive.storage"
 local terminal = require "moonclave.cli.shell.terminal"
 local workers = require "moonclave.workers"
@@ -174,10 +175,10 @@ local function check_file(cluster, path, name, without_rows)
   return reader, about
 end
 
--- A script that does not load here is only a warning, because it may need what only the nodes have.
+-- The backup's api.lua must not run here: it has no sandbox, so its author would get the rights of the operator.
 local function check_secrets(cluster, app)
   local report = { problems = {}, warnings = {} }
-  scripts.check({ bundle = app.bundle, report = report }, cluster, app.config, nil, report.warnings)
+  scripts.check_secrets(report, cluster, source.listed_secrets(app.bundle))
   for _, warning in ipairs(report.warnings) do cluster:print("warning:  " .. warning) end
   if not report.problems[1] then return end
   fail("script_error", "nothing was sent: %s; --force restores it anyway", table.concat(report.problems, "\n"))
@@ -227,8 +228,7 @@ command that is sent again in one is refused (session_expired), not done twice. 
 the backup's.
 
 FILE is checked first. Then this prints what will be replaced, and asks. Until the switch the cluster works as before.
-If anything fails before it, nothing changes. Once you agree, the backup's api.lua and policy.lua are loaded on this
-machine, as in a deploy. If a node lacks one of api.secrets, nothing is sent.
+If anything fails before it, nothing changes. If a node lacks a secret that api.secrets spells out, nothing is sent.
 
 DIR is an archive of `moonclave backup --follow`. --to INDEX is the state after that entry, and --to TIME the state just
 before that time. A time is in UTC, unless it has an offset. `moonclave inspect log DIR` finds an entry.
@@ -244,7 +244,7 @@ Exit code 70: a file is damaged.
   arguments = { "FILE" },
   flags = {
     { "abort", "cancel the restore in progress, no matter who began it; takes no FILE" },
-    { "force", "do not load the backup's scripts here, and do not ask the nodes for its secrets" },
+    { "force", "even if a node lacks a secret of the backup's app" },
     { "json", "print the answer as JSON; needs --yes" },
     { "to", "the moment of the archive: a time, an index, or latest", value = "MOMENT" },
     { "output", "with --to: only write that moment as a backup; asks no node", value = "FILE" },

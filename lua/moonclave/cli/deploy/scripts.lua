@@ -6,8 +6,9 @@ local M = {}
 
 local ANSWER_S = 2
 
--- A node that lacks a secret could not load api.lua.
-local function check_secrets(report, cluster, secrets)
+-- Adds to report.problems each secret that a node lacks, because that node could not load api.lua.
+function M.check_secrets(report, cluster, secrets)
+  if not secrets[1] then return end
   local members, addresses = cluster:members(), {}
   for i, member in ipairs(members) do addresses[i] = member.address end
   for _, name in ipairs(secrets) do
@@ -27,7 +28,7 @@ local function check_secrets(report, cluster, secrets)
 end
 
 -- Adds missing secrets to found.report.problems, doubts to found.report.warnings, and to `list` why a script of
--- found.bundle does not load. `names` are those of the app's commands and queries, or nil if they are not known.
+-- found.bundle does not load. `names` are those of the app's commands and queries.
 function M.check(found, cluster, config, names, list)
   local function packed(method) return function() return channel.pack(cluster:call(method)) end end
   local function log(line)
@@ -36,7 +37,7 @@ function M.check(found, cluster, config, names, list)
   local ports = { status = packed "status", members = packed "members", config = packed "config", log = log }
   local function problem(_, why) list[#list + 1] = why end
   local secrets = source.load_scripts(found.bundle, channel.pack(config), names, ports, problem)
-  if secrets[1] then check_secrets(found.report, cluster, secrets) end
+  M.check_secrets(found.report, cluster, secrets)
 end
 
 return M
