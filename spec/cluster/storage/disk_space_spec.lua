@@ -236,6 +236,32 @@ describe("on small disks", function()
     has_all_rows()
   end)
 
+  cluster.it("a slow backup is given up while the rows in the WAL still fit into the file #extra", function()
+    local app = cluster.folder()
+    finally(function() cluster.remove(app) end)
+    cluster.write_file(app .. "/fsm.lua", [[
+      local fsm = { commands = {} }
+      fsm.sql = { tables = { t = { columns = { n = "integer", text = "string" }, key = { "n" } } } }
+      function fsm.commands.add(_, _, ctx) ctx.sql.put("t", { n = ctx.index, text = ("x"):rep(200000) }) end
+      return fsm]])
+    local c <close> = on_disks({ 280 }, app)
+    local function add() return c:http("n1", "POST", "/v1/command/add", "{}").status == 200 end
+    for _ = 1, 50 do assert.is_true(add()) end
+    local held = c.folder .. "/held"
+    local backup = cluster.process("sh", { "-c",
+      '"$0" backup - --addr "$1" | { head -c 1; touch "$2"; while test -e "$2"; do sleep 0.1; done; cat; } >/dev/null',
+      cluster.program, c:address "n1", held }, { log = held .. ".log" })
+    cluster.eventually("the backup begins", function() return uv.fs_stat(held) end)
+    for _ = 1, 800 do cluster.eventually("a row is taken", add) end
+    os.remove(held)
+    cluster.wait(backup)
+    assert.is_true(add())
+    backs_up(c, "n1")
+    assert.equal('[{"n":851}]', c:http("n1", "POST", "/v1/sql", '{"sql":"SELECT count(*) AS n FROM t"}').body)
+    assert.matches("no longer keeps this copy", cluster.read_file(backup.log))
+    never_full(c)
+  end)
+
   cluster.it("a change of more rows than the WAL has space for is done whole, also after a crash #extra", function()
     local app = cluster.folder()
     finally(function() cluster.remove(app) end)

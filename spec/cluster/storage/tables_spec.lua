@@ -351,6 +351,30 @@ describe("the file of the SQL tables #extra", function()
     assert.equal(0, moonclave("backup", "--verify", held .. ".out"))
   end)
 
+  cluster.it("does not stay frozen for one backup after the next has failed", function()
+    local c <close> = cluster.new { nodes = 1 }
+    local held, file = c.folder .. "/held", c.nodes.n1.data .. "/tables.db"
+    local function add(rows)
+      assert.equal(200, c:http("n1", "POST", "/v1/command/add?timeout=60", ('{"rows":%d}'):format(rows)).status)
+    end
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, (FSM:gsub("state.count %% 300", "100000")))
+    c:start()
+    assert.equal(200, c:http("n1", "GET", "/v1/backup").status)
+    local locker = cluster.process("sqlite3", { file, ".timeout 10000", "BEGIN IMMEDIATE",
+      (".shell touch %s; while test -e %s; do sleep 0.1; done"):format(held, held) }, { log = held .. ".log" })
+    cluster.eventually("the lock", function() return uv.fs_stat(held), cluster.read_file(locker.log) end)
+    add(0)
+    cluster.eventually("a failed write", function()
+      moonclave("backup", held .. ".backup", "--addr", c:address "n1", "--timeout", "1")
+      return c:log "n1":find "the SQL tables cannot be written"
+    end)
+    os.remove(held)
+    cluster.wait(locker)
+    for _ = 1, 40 do add(10) end
+    cluster.eventually("a checkpoint", function() return uv.fs_stat(file).size > 16 << 20 end)
+  end)
+
   cluster.it("is synced in steps, so that no sync holds up the log", function()
     local c <close> = cluster.new { nodes = 1, wrap = function(c, _, program, arguments)
       return "/usr/bin/strace", { "-D", "-f", "-ttt", "-xx", "-s", "0", "-y", "-e", "signal=none", "-e",

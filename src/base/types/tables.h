@@ -60,6 +60,7 @@ struct tables_report {
     struct error error;
     struct tables_position position;
     uint64_t size;         /* WRITE: bytes of the frozen file; 0: it was not frozen, because a reader was in the way */
+    bool thawed;           /* WRITE: the frozen file was given up, for lack of disk space */
     uint64_t unused_bytes; /* with the node's position: the pages of its file that deleted rows have left */
     struct buffer bytes;   /* READ */
 };

@@ -381,7 +381,9 @@ void tables_reported(struct host *host, const struct tables_job *job, const stru
     if (report->error.code == ERROR_OK) tables->unused_bytes = report->unused_bytes;
     tables->long_us = 0;
     tables->full = report->error.code == ERROR_DISK_FULL;
-    if (job->kind != TABLES_WRITE || tables->frozen.size == 0) tables->frozen = (struct frozen){0};
+    if (report->thawed)
+        host_log(host, LOG_LEVEL_WARN, "stops sending the SQL tables, because their WAL would fill the disk");
+    if (job->kind != TABLES_WRITE || tables->frozen.size == 0 || report->thawed) tables->frozen = (struct frozen){0};
     verify(host);
 }
 

@@ -178,6 +178,23 @@ static struct store_file own_file(struct store_tables *tables)
     return file;
 }
 
+static uint64_t select_number(struct store_tables *tables, const char *sql)
+{
+    sqlite3_stmt *row;
+    sqlite3_prepare_v2(tables->writer.db, sql, -1, &row, NULL);
+    uint64_t number = sqlite3_step(row) == SQLITE_ROW ? (uint64_t)sqlite3_column_int64(row, 0) : 0;
+    sqlite3_finalize(row);
+    return number;
+}
+
+/* Returns UINT64_MAX if the free space is not known. */
+static uint64_t free_space(const struct store_tables *tables)
+{
+    struct statvfs disk;
+    bool known = tables->options.vfs == NULL && statvfs(tables->options.folder, &disk) == 0 && disk.f_blocks > 0;
+    return known ? (uint64_t)disk.f_bavail * disk.f_frsize : UINT64_MAX;
+}
+
 /* ---- writing on a disk that is nearly full ----
  *
  * The WAL must hold every page that a transaction changes. So a batch of scattered rows might never fit, nor the very
@@ -190,12 +207,8 @@ static struct store_file own_file(struct store_tables *tables)
 static int64_t step_pages(struct store_tables *tables)
 {
     struct store_file file = own_file(tables);
-    struct statvfs disk;
-    uint64_t size;
-    if (tables->options.vfs != NULL || statvfs(tables->options.folder, &disk) != 0 || disk.f_blocks == 0 ||
-        store_file_size(&file, &size, NULL) != ERROR_OK)
-        return 0;
-    uint64_t free_bytes = (uint64_t)disk.f_bavail * disk.f_frsize;
+    uint64_t size, free_bytes = free_space(tables);
+    if (free_bytes == UINT64_MAX || store_file_size(&file, &size, NULL) != ERROR_OK) return 0;
     return free_bytes / 2 > size ? 0 : STEP_PAGES_MIN + (int64_t)(free_bytes / 4 / PAGE_BYTES);
 }
 
@@ -277,16 +290,34 @@ static int commit(struct store_tables *tables, const struct tables_job *job, str
     return result == SQLITE_OK ? execute(writer->db, "COMMIT") : result;
 }
 
+/* Empties a WAL that has grown beside a frozen file, and takes much of the disk. The checkpoint needs space for the new
+ * pages a second time, so the copy is given up while they still fit. SELECTs must yield, because a node that refuses
+ * rows for lack of space would make no other attempt. */
+static enum error_code reclaim_wal(struct store_tables *tables, struct tables_report *report)
+{
+    uint64_t size = select_number(tables, "PRAGMA page_count") * PAGE_BYTES;
+    if (tables->copy != 0 && size <= tables->copy_size + free_space(tables) / 2) return ERROR_OK;
+    report->thawed = tables->copy != 0;
+    tables->copy = 0;
+    exclude_readers(tables, true);
+    int result = checkpoint(tables, SQLITE_CHECKPOINT_TRUNCATE, INSIST_WAIT_MS);
+    exclude_readers(tables, tables->unfinished);
+    if (result == SQLITE_BUSY || result == SQLITE_FULL) return ERROR_OK;
+    return failure(tables->names[TABLES_OWN], NULL, result, &report->error);
+}
+
 /* A checkpoint that a reader or a full disk prevents is tried again later. Readers that always overlap would keep the
  * WAL growing, so it waits a little for them. */
 static enum error_code after_commit(struct store_tables *tables, const struct tables_job *job,
                                     struct tables_report *report)
 {
+    if ((tables->copy != 0 || job->kind == TABLES_THAW) && tables->wal_pages >= CHECKPOINT_PAGES &&
+        (uint64_t)tables->wal_pages * PAGE_BYTES > free_space(tables) / 2)
+        return reclaim_wal(tables, report);
     int due = tables->tried_pages + (tables->options.vfs != NULL ? SIMULATED_PAGES : CHECKPOINT_PAGES);
     if (job->copy == 0 && (tables->copy != 0 || tables->wal_pages < due)) return ERROR_OK;
     bool insists = job->copy == 0 && tables->tried_pages > 0 && tables->options.make_way != NULL;
     if (insists && !tables->options.make_way(tables->options.context)) return ERROR_OK;
-    tables->copy = 0;
     int mode = job->kind == TABLES_THAW ? SQLITE_CHECKPOINT_TRUNCATE : SQLITE_CHECKPOINT_RESTART;
     int result = job->copy != 0 ? checkpoint(tables, SQLITE_CHECKPOINT_FULL, FREEZE_WAIT_MS)
                                 : checkpoint(tables, mode, insists ? INSIST_WAIT_MS : CHECKPOINT_WAIT_MS);
@@ -319,6 +350,7 @@ static enum error_code write_own(struct store_tables *tables, const struct table
                                  struct tables_report *report)
 {
     struct tables_writer *writer = &tables->writer;
+    if (job->copy != 0) tables->copy = 0; /* The host has forgotten the last copy, even if this write fails. */
     if (!is_in_place(tables))
         return error_set(&report->error, ERROR_CORRUPT, "%s: it was deleted or moved", tables->names[TABLES_OWN]);
     if (job->size > 0 && read_queue(tables, job, report) != ERROR_OK) return report->error.code;
@@ -378,7 +410,9 @@ static enum error_code read_frozen(struct store_tables *tables, const struct tab
                                    struct tables_report *report)
 {
     if (tables->copy == 0 || job->copy != tables->copy || job->offset >= tables->copy_size)
-        return error_set(&report->error, ERROR_UNAVAILABLE, "the node no longer keeps this copy of the SQL tables");
+        return error_set(&report->error, ERROR_UNAVAILABLE,
+                         "the node no longer keeps this copy of the SQL tables: read it faster or while less is "
+                         "written, or give the node a larger disk");
     uint64_t left = tables->copy_size - job->offset;
     struct store_file file = own_file(tables);
     buffer_reserve(&report->bytes, (size_t)(left < job->size ? left : job->size));
@@ -537,16 +571,6 @@ static enum error_code reopen(struct store_tables *tables, const struct tables_j
     return code;
 }
 
-static uint64_t unused_bytes(sqlite3 *db)
-{
-    sqlite3_stmt *row;
-    sqlite3_prepare_v2(db, "SELECT freelist_count * page_size FROM pragma_freelist_count, pragma_page_size", -1, &row,
-                       NULL);
-    uint64_t bytes = sqlite3_step(row) == SQLITE_ROW ? (uint64_t)sqlite3_column_int64(row, 0) : 0;
-    sqlite3_finalize(row);
-    return bytes;
-}
-
 void store_tables_run(struct store_tables *tables, const struct tables_job *job, struct tables_report *report)
 {
     enum error_code code = ERROR_OK;
@@ -570,7 +594,9 @@ void store_tables_run(struct store_tables *tables, const struct tables_job *job,
     case TABLES_CHECK: code = check_received(tables, job->file, report); break;
     case TABLES_DELETE: code = delete_database(tables, job->file, true, &report->error); break;
     }
-    if (code == ERROR_OK && job->kind <= TABLES_RESTORE) report->unused_bytes = unused_bytes(tables->writer.db);
+    if (code == ERROR_OK && job->kind <= TABLES_RESTORE)
+        report->unused_bytes =
+            select_number(tables, "SELECT freelist_count * page_size FROM pragma_freelist_count, pragma_page_size");
     report->error.code = code;
     if (code == ERROR_IO) tables->failed = true;
 }

@@ -17,9 +17,9 @@ struct store_tables;
 struct store_tables_options {
     const char *folder; /* borrowed until store_tables_free, like the other pointers */
     void *context;
-    /* Called with true before the file is closed, replaced, opened, or changed in several transactions. It must return
-     * only when this process has no other connection to the file, and none may be opened until the call with false.
-     * May be null. */
+    /* Called with true before the file is closed, replaced, opened, or changed in several transactions, and before a
+     * checkpoint that cannot wait. It must return only when this process has no other connection to the file, and none
+     * may be opened until the call with false. May be null. */
     void (*exclude_readers)(void *context, bool excluded);
     /* Called after each commit while readers keep the WAL from being emptied. Returns false while a long SELECT
      * is running. After true, none starts for a while. May be null. */
