@@ -78,6 +78,11 @@ describe("found by a seed #extra", function()
     assert.is_true(result.ok and result.coverage.commits > 0, sim.report(result))
   end)
 
+  it("a disputed leader removed itself, and withheld the snapshot that a voter needed to commit that", function()
+    local result = sim.run { seed = 9415, app = "spec/sim/tables", duration = 5, divergence = true }
+    assert.is_true(result.ok and result.coverage.divergences_disputed > 0, sim.report(result))
+  end)
+
   it("a small disk refused a migrate, and the simulator blamed the version", function()
     local result = sim.run { seed = 2, deploys = true, machine = "lua", app = "spec/sim/app" }
     assert.is_true(result.ok and result.coverage.with_small_disks > 0, sim.report(result))

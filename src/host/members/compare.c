@@ -276,7 +276,11 @@ static void on_heartbeat(struct host *host)
         const struct member *member = &host->roster->members[i];
         if (member != self) send_note(host, member);
     }
-    if ((state_diverged(host) || host->lacks_rows) && host->role == RAFT_LEADER) transfer_leadership(host);
+    /* A leader that removes itself gets no notes, so its dispute cannot end. Meanwhile it sends no snapshot, which a
+     * voter may need before the removal can be committed. */
+    bool stays_disputed = self == NULL && divergence->report.consistency == HOST_DISPUTED;
+    if ((state_diverged(host) || host->lacks_rows || stays_disputed) && host->role == RAFT_LEADER)
+        transfer_leadership(host);
     divergence->heartbeat_us = retry_at(host);
 }
 
