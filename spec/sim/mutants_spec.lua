@@ -9,14 +9,16 @@ local search = require "sim.search"
 local BUDGET = 800
 -- Late seeds that killed these when last looked at. They are tried first, which saves minutes while they still do.
 local LIKELY = {
-  ack_not_durable = 97, clock_of_leader = 54, commit_past_append = 34, counted_prior_term = 120,
-  deploy_not_skipped = 37, failed_write_ignored = 15, full_disk_campaigns = 44, full_disk_leads = 12,
-  keys_by_clock = 138, keys_shared = 28, lease_after_transfer = 75, lease_in_transfer = 106, no_check_quorum = 258,
-  old_term_result = 34, old_timeout_now = 11, old_vote_counted = 34, own_promise_counted = 33, policy_believed = 194,
-  progress_kept = 565, rejoined_trusted = 124, salt_compared = 51, session_outlives = 40,
-  settings_checked_once = 115, stale_read = 56, stranger_heeded = 34, timers_half_seen = 19,
-  transfer_outlives_term = 16, truncate_without_conflict = 53, ungated_vote = 482, ungated_vote_request = 87,
-  word_forgotten = 42,
+  ack_not_durable = 97, clock_of_leader = 54, clock_stands = 12, commit_past_append = 34, counted_prior_term = 120,
+  deploy_bundle_kept = 9, deploy_not_skipped = 37, deploy_over_restore = 9, deploy_stamps_kept = 9, deploy_twice = 9,
+  deploy_uncompared = 9, divergence_forgotten = 29, divergence_unseen = 11, early_election_breaks_lease = 11,
+  failed_write_ignored = 15, full_disk_campaigns = 44, full_disk_leads = 12, install_overtakes = 43,
+  keys_by_clock = 138, keys_shared = 28, learner_refuses = 9, lease_after_transfer = 75, lease_in_transfer = 106,
+  migrate_half_kept = 9, no_check_quorum = 258, old_read_index = 19, old_round_echoed = 21, old_term_result = 34,
+  old_timeout_now = 11, old_vote_counted = 34, own_promise_counted = 33, policy_believed = 194, progress_kept = 565,
+  rejoined_trusted = 124, salt_compared = 51, session_outlives = 40, settings_checked_once = 115, stale_read = 56,
+  stranger_heeded = 34, timers_half_seen = 19, transfer_outlives_term = 16, truncate_without_conflict = 53,
+  ungated_vote = 482, ungated_vote_request = 87, vote_to_spare = 11, word_forgotten = 42,
 }
 
 -- Those that only break a rule in so many seeds, and why: another check backs them up, or they cost time.
