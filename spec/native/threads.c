@@ -7,6 +7,7 @@
  *   t:vote(term) -> its sequence; t:read(first, last)  reported as {what="read", count=, chain= of the last}
  *   t:flush()  ends a turn; so do t:collect and t:append
  *   t:snapshot{kind=, token=, meta=, offset=, max_bytes=, bytes=, up_to=}
+ *   t:measure()  as when space is short; needs the option history=true; reported as {what="measured", snapshots= bytes}
  *   t:collect([seconds])  waits for something at most that long -> list of what was reported, in order:
  *     {what="persisted", sequence=, code=}, {what="snapshot", kind=, token=, code=, text=, offset=, bytes=},
  *     {what="failed", code=, text=}
@@ -51,7 +52,7 @@ struct threads {
     struct store *store;
     struct log_thread *disk;
     struct snapshot_thread *files;
-    bool stopped;
+    bool stopped, history;
     struct held *held;
     uint64_t sequence;
     raft_index last;
@@ -232,6 +233,20 @@ static int snapshot(lua_State *L)
     return 0;
 }
 
+static void measured(void *context, const struct host_disk *disk)
+{
+    struct threads *t = context;
+    begin_report(t, "measured", ERROR_OK, &(struct error){0});
+    set_u64(t->L, "snapshots", disk->snapshot_bytes);
+    end_report(t);
+}
+
+static int measure(lua_State *L)
+{
+    snapshot_thread_measure(check(L)->files, &(struct host_release){.spare = true}, measured);
+    return 0;
+}
+
 static int counters(lua_State *L)
 {
     struct threads *t = check(L);
@@ -301,7 +316,8 @@ static int start(lua_State *L, struct threads *t)
     t->chain = store_durable(t->store)->last_chain;
     t->stopped = false;
     t->disk = log_thread_start(t->store, &log_thread_events, wake, t);
-    t->files = snapshot_thread_start(t->store, t->disk, NULL, &snapshot_thread_events, wake, t);
+    t->files =
+        snapshot_thread_start(t->store, t->disk, t->history ? t->folder : NULL, &snapshot_thread_events, wake, t);
     lua_pushvalue(L, 1);
     return 1;
 }
@@ -371,6 +387,7 @@ static int threads_open(lua_State *L)
     t->options =
         (struct store_options){.folder = t->folder, .id = t->id, .incarnation = field_u64(L, 1, "incarnation")};
     t->options.segment_bytes = (uint32_t)field_u64(L, 1, "segment_bytes");
+    t->history = field_boolean(L, 1, "history");
     uint64_t lossy = field_u64(L, 1, "lossy");
     if (lossy != 0) {
         snprintf(t->vfs_name, sizeof t->vfs_name, "threads-%p", (void *)t);
@@ -385,6 +402,7 @@ static int threads_open(lua_State *L)
 static const luaL_Reg methods[] = {
     {"append", append},
     {"snapshot", snapshot},
+    {"measure", measure},
     {"collect", collect},
     {"counters", counters},
     {"durable", durable},

@@ -470,3 +470,32 @@ describe("appends to the journal", function()
     assert.are.equal(last, assert(t:restart()):durable().last_index)
   end))
 end)
+
+describe("a measurement of a disk that is short of space", function()
+  local MIB = 1 << 20
+
+  it("leaves out the later writes of a snapshot, which the host counts itself", function()
+    in_folder(function(folder)
+      local t <close> = assert(threads.open { folder = folder .. "/n1", id = "n1", incarnation = 7, history = true })
+      local piece = ("x"):rep(MIB)
+      ok(ask(t, { kind = "begin", meta = meta_of(append(t, 1, 10)) }))
+      t:append(20, MIB) -- The measurement waits for this on the log thread.
+      t:measure()
+      for _ = 1, 4 do give(t, { kind = "write", bytes = piece }) end
+      local measured
+      for _, report in ipairs(collect(t, 6)) do measured = ok(report).snapshots or measured end
+      assert.is_true(measured < MIB, measured)
+    end)
+  end)
+
+  it("includes the space that the entries in the WAL take in the database", function()
+    in_folder(function(folder)
+      local t <close> = assert(threads.open { folder = folder .. "/n1", id = "n1", incarnation = 7, history = true })
+      append(t, 2, MIB)
+      assert.equal(2, t:counters().inserted)
+      t:measure()
+      collect(t, 1)
+      assert.is_true(#cluster.read_file(folder .. "/n1/moonclave.db") > 2 * MIB)
+    end)
+  end)
+end)

@@ -90,7 +90,8 @@ enum error_code store_persist(struct store *store, const struct raft_persist *co
  */
 enum error_code store_maintain(struct store *store, struct error *error);
 
-/* Deletes the journal's unused files. The journal restarts small. OK, or the failure that has broken the store. */
+/* Deletes the journal's unused files. The journal restarts small. Also makes a checkpoint, because a later one would
+ * take megabytes that look free until then. OK, or the failure that has broken the store. */
 enum error_code store_release_space(struct store *store, struct error *error);
 
 bool store_is_maintained(const struct store *store); /* nothing is waiting to be deleted, prepared or moved */

@@ -38,6 +38,7 @@ struct work {
     /* Only a measurement uses these. */
     snapshot_thread_measured *measured;
     struct host_release release;
+    uint64_t written_before; /* the bytes of snapshots that earlier jobs have written */
     struct host_disk disk;
     bool disk_known;
 };
@@ -273,6 +274,7 @@ static enum error_code release_files(struct snapshot_thread *thread, struct work
     history_check_space(&thread->history, thread->newest, refusals, work->release.spare ? 0 : thread->free_bytes);
     if (work->release.history) history_shorten(&thread->history);
     thread->hurried = work->release.spare;
+    work->written_before = thread->counters.written_bytes;
     work->job.meta.index = thread->needed;
     choose_cut(thread, work);
     return work->release.incoming ? store_incoming_discard(thread->snapshots, &work->error) : ERROR_OK;
@@ -284,12 +286,17 @@ static enum error_code release_log(struct store *store, struct work *work)
     return code != ERROR_OK ? code : compact(store, work);
 }
 
+/* Later writes of snapshots overtake a measurement while it is on the log thread. The host counts those itself, so they
+ * are left out. Counted twice, they would make it give up a snapshot that fits. */
 static enum error_code measure(struct snapshot_thread *thread, struct work *work)
 {
     enum error_code code = delete_older(thread, work);
     struct store_space space = {0};
     work->disk_known = store_measure(thread->history.folder, &space);
-    work->disk = (struct host_disk){space.free_bytes, space.log_bytes, space.snapshot_bytes, STORE_OVERHEAD_BYTES};
+    uint64_t later = thread->counters.written_bytes - work->written_before;
+    if (later > space.snapshot_bytes) later = space.snapshot_bytes;
+    work->disk = (struct host_disk){space.free_bytes + later, space.log_bytes, space.snapshot_bytes - later,
+                                    STORE_OVERHEAD_BYTES};
     thread->free_bytes = work->disk_known ? work->disk.free_bytes : UINT64_MAX;
     return code;
 }
